@@ -27,8 +27,6 @@ pub struct WalConfig {
     pub spare_segments_count: usize,
     /// Skip every fsync: power loss then loses acknowledged writes.
     pub unsafe_no_fsync: bool,
-    /// See [`quoin_wal::Config::refuses_cut_off`].
-    pub refuses_cut_off: bool,
     /// Seals the entries that are written, and opens sealed ones.
     pub cipher: Option<Arc<dyn Cipher>>,
 }
@@ -41,7 +39,6 @@ impl WalConfig {
             segment_bytes: 64 << 20,
             spare_segments_count: 1,
             unsafe_no_fsync: false,
-            refuses_cut_off: false,
             cipher: None,
         }
     }

@@ -48,9 +48,6 @@ pub struct Config {
     /// Zeroing ahead writes one chunk (1 MiB) per this time (10 ms), because
     /// volumes slow down every sync after a burst.
     pub zeroing_pause: Duration,
-    /// A last segment that ends within a frame counts as corrupt. A crash while the file grows
-    /// leaves that too, so this is for a member that can get its log again.
-    pub refuses_cut_off: bool,
     /// Never sync. Loses acknowledged records on power loss; tests only.
     pub unsafe_no_fsync: bool,
 }
@@ -70,7 +67,6 @@ impl Config {
             gather_pause: Duration::ZERO,
             gather_records_min: 16,
             zeroing_pause: Duration::from_millis(10),
-            refuses_cut_off: false,
             unsafe_no_fsync: false,
         }
     }

@@ -77,7 +77,8 @@ impl Examination {
         let oldest = segments.values().next().map(|segment| &segment.path);
         let checked = oldest.map_or(Ok(()), |oldest| scan.check_first(oldest));
         let torn_tail = checked.and_then(|()| scan.torn_tail());
-        let torn_tail = match torn_tail {
+        let end = oldest.map_or(Ok(()), |oldest| scan.check_end(oldest));
+        let torn_tail = match torn_tail.and_then(|torn_tail| end.map(|()| torn_tail)) {
             Ok(torn_tail) => torn_tail.filter(|_| damage.is_none()),
             Err(error) => {
                 damage.get_or_insert(error);
@@ -111,7 +112,8 @@ impl Examination {
     }
 
     /// Where a segment ends as a copy that was broken off does, so that later frames may be
-    /// missing. Opening accepts such a log, because a crash while a file grows looks the same.
+    /// missing. Opening accepts such a log unless its watermark shows the loss, because a crash
+    /// while a file grows looks the same.
     pub fn cut_off(&self) -> Option<&Error> {
         self.cut_off.as_ref()
     }

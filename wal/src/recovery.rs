@@ -6,7 +6,8 @@
 //! offset, and never repaired here. Segments chain by sequence and checksum,
 //! so a missing or damaged middle cannot pass.
 //!
-//! What cannot be told apart: damage in the very last frame and a torn write.
+//! A log that ends below its watermark has lost synced frames. Above it, damage
+//! to the last frames cannot be told from a torn write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use crate::log::{Recovery, TornTail};
 use crate::metrics::{Metrics, add};
 use crate::record::{FRAME_HEADER_BYTES, Kind, Record, StreamState, decode_record};
 use crate::segment::{
-    Frame, HEADER_BYTES, Name, Segment, SegmentReader, create_segment, decode_header,
+    Frame, HEADER_BYTES, Name, Segment, SegmentReader, Watermark, create_segment, decode_header,
 };
 use crate::storage::Storage;
 use crate::table::{Location, Table};
@@ -90,9 +91,6 @@ pub(crate) fn recover(
         scan.read_segment(segment)?;
     }
     let recovered = scan.finish(segments, files.spares)?;
-    if config.refuses_cut_off {
-        recovered.check_end()?;
-    }
     if !is_new && !config.unsafe_no_fsync {
         // A frame that survived a killed process may not be on disk yet.
         recovered.rewrite_last_frame()?;
@@ -109,25 +107,6 @@ pub(crate) fn recover(
 }
 
 impl Recovered {
-    /// Fails if the file has lost its end, and with it any number of frames.
-    fn check_end(&self) -> Result<(), Error> {
-        let Segment { file, path, .. } = &*self.segment;
-        let length = file
-            .length()
-            .map_err(|source| Error::io("size", path, source))?;
-        let is_full = length < self.offset + FRAME_HEADER_BYTES as u64
-            && length > HEADER_BYTES
-            && (length == self.offset || length.is_multiple_of(HEADER_BYTES));
-        match SegmentReader::open(&self.segment)?.ends_within_frame(self.offset)? && !is_full {
-            true => Err(Error::corruption(
-                path,
-                self.offset,
-                "the file ends within a frame",
-            )),
-            false => Ok(()),
-        }
-    }
-
     /// Writes the last frame again, byte for byte. If its sync had failed, the system may
     /// hold its pages to be written, which they are not: another sync alone would do
     /// nothing, and call it durable. Source: "Can Applications Recover from fsync
@@ -235,10 +214,13 @@ pub(crate) struct Scan {
     last_frame: Option<u64>,
     /// First segment without frames.
     empty: Option<PathBuf>,
+    /// The highest one of all segments.
+    watermark: Option<Watermark>,
 }
 
 impl Scan {
     pub(crate) fn read_segment(&mut self, segment: &Arc<Segment>) -> Result<(), Error> {
+        self.watermark = self.watermark.max(Watermark::read(segment)?);
         let mut reader = SegmentReader::open(segment)?;
         let Some(first) = reader.frame(HEADER_BYTES)? else {
             if reader.find_frame_after(HEADER_BYTES)?.is_some() {
@@ -378,6 +360,31 @@ impl Scan {
         }))
     }
 
+    /// Nothing that was synced may be missing at the end. `oldest` is the first segment's path.
+    pub(crate) fn check_end(&self, oldest: &Path) -> Result<(), Error> {
+        let Some(synced) = self.watermark else {
+            return Ok(());
+        };
+        let path = oldest.with_file_name(Name::Segment(synced.sequence).to_file_name());
+        let lost = |offset, what| Err(Error::corruption(&path, offset, what));
+        let tail = self.tail.as_ref();
+        let Some((segment, end, _)) = tail.filter(|it| it.0.sequence >= synced.sequence) else {
+            return lost(0, "the last segment is missing, or has lost its frames");
+        };
+        if segment.sequence > synced.sequence {
+            return Ok(());
+        }
+        // The watermark's length is current even while its end lags.
+        let is_shorter = segment.extent() < synced.file_bytes;
+        if is_shorter && SegmentReader::open(segment)?.ends_within_frame(*end)? {
+            return lost(*end, "the file was truncated");
+        }
+        match *end < synced.end {
+            true => lost(*end, "a frame that was synced is damaged or missing"),
+            false => Ok(()),
+        }
+    }
+
     /// Nothing may be missing before the oldest entry.
     pub(crate) fn check_first(&self, oldest: &Path) -> Result<(), Error> {
         let first = self.table.first();
@@ -412,6 +419,7 @@ impl Scan {
             return Err(Error::corruption(&oldest.path, 0, what));
         }
         let torn_tail = self.torn_tail()?;
+        self.check_end(&oldest.path)?;
         let (segment, offset, previous) = match &self.tail {
             Some((segment, end, checksum)) => (Arc::clone(segment), *end, *checksum),
             None if oldest.sequence == FIRST_SEQUENCE && segments.len() == 1 => {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quoin_failpoint::{failpoint, planted};
 
@@ -20,7 +20,7 @@ use crate::log::Shared;
 use crate::metrics::add;
 use crate::record::{FRAME_HEADER_BYTES, StreamState, seal_frame};
 use crate::recovery::Recovered;
-use crate::segment::{HEADER_BYTES, Segment};
+use crate::segment::{HEADER_BYTES, Segment, Watermark};
 
 /// What only the writer thread touches.
 #[derive(Debug)]
@@ -40,6 +40,15 @@ pub(crate) struct Writer {
     /// Moving average of the frames' lengths.
     usual_frame_bytes: usize,
     zeros: Vec<u8>,
+    /// The last one written.
+    watermark: Watermark,
+    /// When the next one is due, if a frame was synced since.
+    watermark_due: Option<Instant>,
+}
+
+enum Work {
+    Group(Group),
+    Watermark,
 }
 
 impl Writer {
@@ -54,6 +63,8 @@ impl Writer {
             last_records_count: 0,
             usual_frame_bytes: 0,
             zeros: vec![0; EXTEND_BYTES as usize],
+            watermark: Watermark::default(),
+            watermark_due: None,
         }
     }
 
@@ -63,12 +74,58 @@ impl Writer {
             shared: Arc::clone(&self.shared),
             is_regular: false,
         };
-        while let Some(group) = self.next_group() {
-            if !self.carry_out(group) {
-                break;
-            }
+        let mut is_well = true;
+        while is_well && let Some(work) = self.next_work() {
+            is_well = match work {
+                Work::Group(group) => self.carry_out(group),
+                Work::Watermark => self.raise_watermark(),
+            };
         }
         exit.is_regular = true;
+    }
+
+    /// False if the log has failed.
+    fn raise_watermark(&mut self) -> bool {
+        let written = self.write_watermark();
+        if let Err(error) = &written {
+            tracing::error!(%error, "write-ahead log failed, the member must stop");
+            self.shared.poison(error);
+        }
+        written.is_ok()
+    }
+
+    fn write_watermark(&mut self) -> Result<(), Error> {
+        self.watermark = Watermark {
+            sequence: self.segment.sequence,
+            end: self.offset,
+            file_bytes: self.segment.extent(),
+        };
+        self.watermark_due = None;
+        self.watermark.write(&self.segment)
+    }
+
+    /// Raises the watermark at once for a new or longer file. Otherwise it waits, because it adds
+    /// a page to the next sync.
+    fn note_synced(&mut self) -> Result<(), Error> {
+        if self.shared.config.unsafe_no_fsync {
+            return Ok(());
+        }
+        let (before, sequence) = (self.watermark, self.segment.sequence);
+        if (before.sequence, before.file_bytes) == (sequence, self.segment.extent()) {
+            let due = || Instant::now() + WATERMARK_DELAY;
+            self.watermark_due.get_or_insert_with(due);
+            return Ok(());
+        }
+        self.write_watermark()?;
+        if before.sequence == sequence {
+            return Ok(());
+        }
+        // The segment before then shows it if this one is deleted.
+        let state = self.shared.state.lock();
+        let earlier = state.segments.range(..sequence).next_back();
+        let earlier = earlier.map(|(_, segment)| Arc::clone(segment));
+        drop(state);
+        earlier.map_or(Ok(()), |segment| self.watermark.write(&segment))
     }
 
     /// Writes a group and tells who waits for it. False if the log has failed.
@@ -86,7 +143,7 @@ impl Writer {
     }
 
     /// Waits for work. `None`: closed and drained, or failed.
-    fn next_group(&mut self) -> Option<Group> {
+    fn next_work(&mut self) -> Option<Work> {
         let config = &self.shared.config;
         let mut state = self.shared.state.lock();
         let gathers = self.last_records_count > config.gather_records_min;
@@ -97,14 +154,20 @@ impl Writer {
             if state.failure.is_some() {
                 return None;
             }
+            if self.watermark_due.is_some_and(|due| due <= Instant::now()) {
+                return Some(Work::Watermark);
+            }
             if let Some(group) = state.take_group() {
-                return Some(group);
+                return Some(Work::Group(group));
             }
             if state.closing {
-                return None;
+                return self.watermark_due.map(|_| Work::Watermark);
             }
             state.writer_idle = true;
-            self.shared.work.wait(&mut state);
+            match self.watermark_due {
+                Some(due) => drop(self.shared.work.wait_until(&mut state, due)),
+                None => self.shared.work.wait(&mut state),
+            }
             state.writer_idle = false;
         }
     }
@@ -172,6 +235,7 @@ impl Writer {
         let base = self.offset + inserted as u64;
         self.offset += length as u64;
         self.previous = checksum;
+        self.note_synced()?;
         for effect in &group.effects {
             self.written.apply(effect);
         }
@@ -308,6 +372,8 @@ impl Drop for ExitGuard {
     }
 }
 
+/// How long the watermark may lag behind a synced frame. A pumped log has no such timer.
+const WATERMARK_DELAY: Duration = Duration::from_secs(1);
 /// Zeros written ahead when a segment is shorter than full length.
 const EXTEND_BYTES: u64 = 1 << 20;
 /// With frames this long the next segment is not zeroed. Zeros save each sync the few

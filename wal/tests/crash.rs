@@ -401,7 +401,8 @@ fn every_operation_failing_once_stops_the_log_and_tells_everyone() {
 /// durable because a sync of its own succeeded would lose it with the next loss of power.
 #[test]
 fn what_a_start_finds_behind_a_failed_sync_is_written_again() {
-    let config = small_config(Path::new("/log"));
+    // So long that no next segment is prepared, whose operations would count too.
+    let config = quoin_wal::Config::new("/log".into(), small_config(Path::new("/log")).log_id);
     let open = |disk: &FaultyStorage| Log::open(Arc::new(disk.clone()), config.clone()).unwrap();
     let mut failed_count = 0;
     // The sync is one of the next few operations.

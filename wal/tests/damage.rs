@@ -1,5 +1,5 @@
-//! Damaged bytes: in the middle they are reported with file and offset, in the
-//! last frame they are cut, and arbitrary bytes never panic.
+//! Damaged bytes: in the middle they are reported with file and offset, in a
+//! frame that may be unsynced they are cut, and arbitrary bytes never panic.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -21,8 +21,23 @@ type Files = Vec<(PathBuf, Vec<u8>)>;
 
 const HEADER_BYTES: usize = 4096;
 
-/// A log of several segments: its files before and after the last frame.
+/// As [`closed_log`], but after a crash in the last frame's sync.
 fn written_log() -> (Files, Files) {
+    let (before, mut after) = closed_log();
+    for (path, new) in &mut after {
+        if let Some((_, old)) = before.iter().find(|it| it.0 == *path && is_segment(path)) {
+            new[..HEADER_BYTES].copy_from_slice(&old[..HEADER_BYTES]);
+        }
+    }
+    (before, after)
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "wal")
+}
+
+/// A log of several segments: its files before and after the last frame.
+fn closed_log() -> (Files, Files) {
     let storage = FaultyStorage::new(0);
     let (log, _) = Log::open(Arc::new(storage.clone()), small_config("/log".as_ref())).unwrap();
     for start in (1..500).step_by(20) {
@@ -117,33 +132,67 @@ fn a_torn_tail_is_reported_and_cut() {
     assert_eq!((torn.path, torn.offset), (tail, offset as u64));
 }
 
-#[test]
-fn a_missing_segment_is_corruption() {
-    let (_, files) = written_log();
-    let segments: Vec<_> = files
-        .iter()
-        .filter(|(path, _)| path.extension().is_some_and(|extension| extension == "wal"))
-        .collect();
-    for (missing, _) in &segments[..segments.len() - 2] {
-        let mut left = files.clone();
-        left.retain(|(path, _)| path != missing);
-        let error = open(&left).unwrap_err();
-        assert!(matches!(error, Error::Corruption { .. }), "{error}");
+fn assert_whole_or_refused(files: &Files, what: &str) {
+    match open(files) {
+        Ok(recovery) => assert_eq!(recovery.last.unwrap().index, 502, "{what}"),
+        Err(error) => assert!(matches!(error, Error::Corruption { .. }), "{error}"),
     }
 }
 
 #[test]
-fn a_file_cut_short_never_panics() {
-    let (_, files) = written_log();
-    for file in 0..files.len() {
-        for length in (0..files[file].1.len()).step_by(97) {
-            let mut damaged = files.clone();
-            damaged[file].1.truncate(length);
-            if let Err(error) = open(&damaged) {
-                assert!(matches!(error, Error::Corruption { .. }), "{error}");
-            }
+fn a_missing_segment_is_corruption() {
+    let (before, files) = written_log();
+    let (tail, _) = last_frame(&before, &files);
+    for (missing, _) in files.iter().filter(|it| is_segment(&it.0) && it.0 <= tail) {
+        for with_later in [false, missing != &files[0].0] {
+            let mut left = files.clone();
+            left.retain(|(path, _)| path < missing || path > missing && !with_later);
+            let error = open(&left).unwrap_err();
+            assert!(matches!(error, Error::Corruption { .. }), "{error}");
         }
     }
+}
+
+/// Frames begin at multiples of 8, so the cuts include those between two frames.
+#[test]
+fn a_truncated_file_never_opens_without_its_entries() {
+    let (before, files) = written_log();
+    let (tail, _) = last_frame(&before, &files);
+    for (file, (path, content)) in files.iter().enumerate() {
+        for length in (0..content.len()).step_by(if *path == tail { 8 } else { 97 }) {
+            let mut damaged = files.clone();
+            damaged[file].1.truncate(length);
+            assert_whole_or_refused(&damaged, &format!("{path:?} at {length}"));
+        }
+    }
+}
+
+#[test]
+fn a_closed_log_never_opens_with_a_zeroed_end() {
+    let (_, files) = closed_log();
+    for (file, (path, content)) in files.iter().enumerate() {
+        for offset in (HEADER_BYTES..content.len()).step_by(72) {
+            let mut damaged = files.clone();
+            damaged[file].1[offset..].fill(0);
+            assert_whole_or_refused(&damaged, &format!("{path:?} at {offset}"));
+        }
+    }
+}
+
+#[test]
+fn the_watermark_of_an_idle_log_reaches_its_last_frame() {
+    let storage = FaultyStorage::new(0);
+    let (log, _) = Log::open(Arc::new(storage.clone()), small_config("/log".as_ref())).unwrap();
+    append(&log, 1..2, 1);
+    let before = storage.files().remove(0).1;
+    append(&log, 2..3, 1);
+    let is_noticed = (0..600).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        let mut files = storage.files();
+        files[0].1[HEADER_BYTES..].copy_from_slice(&before[HEADER_BYTES..]);
+        open(&files).is_err_and(|it| it.to_string().contains("a frame that was synced"))
+    });
+    assert!(is_noticed);
 }
 
 proptest! {

@@ -20,9 +20,10 @@ use harness::Waiter;
 
 const SEGMENT: &str = "0000000000000001.wal";
 
-fn golden_path() -> PathBuf {
+fn golden_path(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata/v1")
+        .join("testdata")
+        .join(version)
         .join(SEGMENT)
 }
 
@@ -75,18 +76,27 @@ fn the_stored_segment_reads_as_it_was_written() {
         .into_iter()
         .find(|(path, _)| path.ends_with(SEGMENT))
         .unwrap();
+    let path = golden_path("v1-watermark");
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::create_dir_all(golden_path().parent().unwrap()).unwrap();
-        std::fs::write(golden_path(), &written).unwrap();
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, &written).unwrap();
     }
-    let golden = std::fs::read(golden_path()).unwrap();
+    let mut golden = std::fs::read(path).unwrap();
     assert!(
         written == golden,
         "the format has changed: raise its version"
     );
+    assert_reads(&golden);
 
+    // Releases without the watermark do not read these bytes, so they can be rolled back to.
+    golden[44..4096].fill(0);
+    assert!(golden == std::fs::read(golden_path("v1")).unwrap());
+    assert_reads(&golden);
+}
+
+fn assert_reads(golden: &[u8]) {
     let storage = FaultyStorage::new(0);
-    storage.overwrite(&Path::new("/log").join(SEGMENT), &golden);
+    storage.overwrite(&Path::new("/log").join(SEGMENT), golden);
     let (log, recovery) = Log::open(Arc::new(storage), config()).unwrap();
     assert_eq!(recovery.first_index, Some(2));
     assert_eq!(recovery.last, Some(Position { index: 3, term: 2 }));
@@ -100,7 +110,7 @@ fn the_stored_segment_reads_as_it_was_written() {
 #[test]
 fn a_newer_format_is_refused_by_number() {
     let storage = FaultyStorage::new(0);
-    let mut golden = std::fs::read(golden_path()).unwrap();
+    let mut golden = std::fs::read(golden_path("v1")).unwrap();
     golden[8] = 2;
     let checksum = crc32fast::hash(&golden[..40]);
     golden[40..44].copy_from_slice(&checksum.to_le_bytes());

@@ -334,7 +334,6 @@ fn wal_config(config: &Config) -> quoin_wal::Config {
     wal.first_segment_bytes = wal.first_segment_bytes.min(wal.segment_bytes);
     wal.spare_segments_count = config.wal.spare_segments_count;
     wal.unsafe_no_fsync = config.wal.unsafe_no_fsync;
-    wal.refuses_cut_off = config.wal.refuses_cut_off;
     // Recent entries are in our cache; the log keeps what is not durable, and
     // nothing else, because that would hold buffers back.
     wal.tail_bytes_max = 0;

@@ -39,9 +39,6 @@ pub(super) async fn open_data(
 pub(super) fn raft_config(config: &ServerConfig, identity: &Identity) -> quoin_raft::Config {
     let mut wal = quoin_raft::WalConfig::new(config.wal_directory.clone());
     wal.unsafe_no_fsync = !config.fsync;
-    wal.refuses_cut_off = config.extended().repairs_itself
-        && config.extended().manages_membership
-        && config.initial_cluster.len() >= 3;
     wal.segment_bytes = config.wal_segment_bytes;
     // What goes into the log must be the same on all founders, and each has names for
     // the others from its own flags, which need not agree. Names are published later.

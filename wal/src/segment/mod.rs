@@ -9,6 +9,7 @@ mod header;
 mod name;
 mod preallocator;
 mod reader;
+mod watermark;
 
 pub(crate) use handle::Segment;
 pub use header::FORMAT_VERSION;
@@ -16,3 +17,4 @@ pub(crate) use header::{HEADER_BYTES, decode_header, encode_header, read_header}
 pub(crate) use name::{LOCK_FILE_NAME, Name};
 pub(crate) use preallocator::{Preallocator, create_segment};
 pub(crate) use reader::{Frame, SegmentReader};
+pub(crate) use watermark::Watermark;
