@@ -5,14 +5,16 @@
 //! here hands it to the link.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::dial::Framed;
 use super::frame::{Kind, OutFrame};
+use super::peers::Shared;
 use super::{Class, Outbox};
 
 /// A peer's request to be called back.
@@ -75,6 +77,35 @@ impl Callbacks {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         *self.requested.lock() = Some(sender);
         requests
+    }
+}
+
+/// Resolves with a control connection that `peer` has opened while the present one stayed silent.
+///
+/// A firewall that drops packets to a leader's port lets its heartbeats through, so no election
+/// helps, and `Timing::dead_after` outlasts a short lease. A peer that is only slow answers the
+/// ping that comes with `overdue` before it can call back, which moves `heard`.
+pub(super) async fn overtake(
+    shared: &Shared,
+    peer: u64,
+    heard: &AtomicU64,
+    overdue: &Notify,
+) -> Framed {
+    let timing = &shared.timing;
+    loop {
+        overdue.notified().await;
+        let before = heard.load(Ordering::Relaxed);
+        let is_silent = || heard.load(Ordering::Relaxed) == before;
+        tokio::time::sleep(timing.ping_interval).await;
+        if is_silent()
+            && let Some(new) = shared
+                .callbacks
+                .ask(peer, Class::Control, timing.dead_after)
+                .await
+            && is_silent()
+        {
+            return new;
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::Class;
-use super::callback::Callback;
+use super::callback::{Callback, overtake};
 use super::dial::{DialError, Dialer, Framed, Reader, Writer};
 use super::frame::{Frame, Kind, OutFrame};
 use super::introductions::Requester;
@@ -85,6 +85,7 @@ impl Link {
             pending: Mutex::default(),
             patience_factor: 1,
             failures: 0,
+            successor: None,
             connected,
             expired: Arc::clone(&expired),
             was_silent: Arc::clone(&was_silent),
@@ -241,6 +242,8 @@ enum End {
     Silent(Duration),
     /// A request missed its deadline.
     Expired(String),
+    /// The peer has opened this connection, while it was silent on the old one.
+    Overtaken(Box<Framed>),
 }
 
 struct Task {
@@ -254,6 +257,8 @@ struct Task {
     patience_factor: u32,
     failures: u32,
     dialer: Dialer,
+    /// From [`End::Overtaken`], until the next request.
+    successor: Option<Box<Framed>>,
     /// Set while a connection is served.
     connected: watch::Sender<Option<Connected>>,
     /// See [`Stream::expire`].
@@ -323,6 +328,10 @@ impl Task {
                 self.was_silent.store(true, Ordering::Relaxed);
                 (format!("nothing heard for {time:?}"), 1)
             }
+            End::Overtaken(successor) => {
+                self.successor = Some(successor);
+                (OVERTAKEN.to_owned(), 1)
+            }
             End::Expired(error) => (error, self.patience_factor * 2),
         };
         self.patience_factor = factor.min(PATIENCE_FACTOR_MAX);
@@ -361,6 +370,9 @@ impl Task {
     /// Dials, and asks the peer to call back if that fails or is slow. With a connection that the
     /// peer opened comes the reason for it.
     async fn connect(&mut self) -> Result<(Framed, Option<String>), String> {
+        if let Some(successor) = self.successor.take() {
+            return Ok((*successor, Some(OVERTAKEN.to_owned())));
+        }
         let urls = self.urls.lock().clone();
         let (shared, peer, class) = (&self.shared, self.peer, self.class);
         let called_back = || shared.callbacks.ask(peer, class, shared.timing.dead_after);
@@ -394,7 +406,7 @@ impl Task {
     /// Works the connection until it breaks; returns why.
     async fn serve(&mut self, mut framed: Framed, requester: &Requester, first: Outgoing) -> End {
         let heard = framed.reader.received();
-        let ping = Notify::new();
+        let (ping, overdue) = (Notify::new(), Notify::new());
         let (shared, pending, peer, urls) = (&*self.shared, &self.pending, self.peer, &self.urls);
         let patience = shared.timing.patience() * self.patience_factor;
         let meter = || Meter::new(&shared.metrics, peer).after(framed.exchanges_count);
@@ -417,7 +429,10 @@ impl Task {
         tokio::select! {
             end = write_loop(incoming, writer, meter(), requester, admit, &ping, first) => end,
             why = read_loop(&mut framed.reader, meter(), requester, receive) => End::Broken(why),
-            end = watch_loop(shared, patience, pending, &heard, &ping) => end,
+            end = watch_loop(shared, patience, pending, &heard, &ping, &overdue) => end,
+            new = overtake(shared, peer, &heard, &overdue), if self.class == Class::Control => {
+                End::Overtaken(Box::new(new))
+            }
             Some(refusal) = redial => End::Broken(refusal),
             () = self.expired.notified() => End::Expired(missed(Kind::SnapshotChunk)),
         }
@@ -510,6 +525,7 @@ async fn watch_loop(
     pending: &Mutex<Pending>,
     heard: &AtomicU64,
     ping: &Notify,
+    overdue: &Notify,
 ) -> End {
     let timing = &shared.timing;
     let (mut last, mut silence) = (heard.load(Ordering::Relaxed), Silence::default());
@@ -527,6 +543,9 @@ async fn watch_loop(
             Verdict::Fine if !pending.awaits_answer() => {}
             // Also while other answers come: the ping shows whether a frame was lost.
             Verdict::Fine | Verdict::Ping => ping.notify_one(),
+        }
+        if pending.keeps_client_waiting() {
+            overdue.notify_waiters();
         }
         last = now;
     }
@@ -546,6 +565,7 @@ fn missed(kind: Kind) -> String {
     format!("the peer did not answer {request} in time")
 }
 
+const OVERTAKEN: &str = "the connection fell silent, while the peer could open a new one";
 /// Frames queued per connection; senders wait above it.
 const QUEUE_FRAMES_MAX: usize = 1024;
 /// Frames per write: keeps one write below the slices Linux takes at once in

@@ -206,3 +206,29 @@ async fn a_request_behind_a_large_one_on_a_slow_link_is_answered() {
     assert!(large.is_ok() && small.is_ok(), "{small:?}");
     assert!(began.elapsed() > PATIENCE * 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_can_call_back_replaces_a_silent_connection_early_but_no_slow_one() {
+    let network = MemoryNetwork::new();
+    let relay = Arc::new(Relay {
+        inner: network.join("near:1"),
+        there: Arc::default(),
+        back: Arc::default(),
+    });
+    let far = peers(Arc::new(network.join("far:1")), CLUSTER, 2);
+    let near = peers(relay.clone(), CLUSTER, 1);
+    let dead_after = near.shared().timing.dead_after;
+    tokio::spawn(accept_loop(Arc::clone(far.shared()), Slow(dead_after)));
+    tokio::spawn(accept_loop(Arc::clone(near.shared()), Slow(Duration::ZERO)));
+    let back = far.link(1, Class::Control, &["http://near:1".to_owned()]);
+    call(&back, Kind::Probe, 0).await.unwrap();
+    let link = near.link(2, Class::Control, &["http://far:1".to_owned()]);
+    call(&link, Kind::Request, 0).await.unwrap();
+    assert_eq!(link.dial_error(), None);
+
+    relay.there.store(usize::MAX, Ordering::Relaxed);
+    let began = Instant::now();
+    call(&link, Kind::Request, 0).await.unwrap_err();
+    link.ping().await.unwrap();
+    assert!(began.elapsed() < dead_after / 2, "{:?}", began.elapsed());
+}

@@ -162,6 +162,12 @@ impl Pending {
         requests.any(|request| !request.unanswered.is_empty())
     }
 
+    /// A renewal, a read or another client's call waits for the peer.
+    pub(super) fn keeps_client_waiting(&self) -> bool {
+        let mut requests = self.0.values();
+        requests.any(|request| matches!(request.kind, Kind::Request | Kind::ReadIndex))
+    }
+
     /// Fails every request as lost; returns how many they were.
     pub(super) fn fail_all(&mut self, reason: &str) -> u64 {
         let count = self.0.len() as u64;
