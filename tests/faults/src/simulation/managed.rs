@@ -1,4 +1,4 @@
-//! A cluster with `--manage-membership`, whose hosts lose their disks, come and go.
+//! A cluster with `--manage-membership`, whose hosts lose or damage their disks, come and go.
 //!
 //! Faults begin before the founding. Beside the oracle's checks: no cluster is founded while a disk
 //! belongs to another, no member with a disk is removed unasked, and in the end every host votes.
@@ -71,7 +71,9 @@ impl World {
             self.record
                 .note(if is_founder { "found" } else { "enrol" }, &[id]);
             if is_founder
-                && let Some((other, _)) = self.seated().find(|it| it.1.enrolment.is_some())
+                && let Some((other, _)) = self
+                    .seated()
+                    .find(|it| it.1.enrolment.is_some() || it.1.is_damaged)
             {
                 let other = other.id;
                 self.record
@@ -117,6 +119,7 @@ impl World {
             // The others elect the founder without it.
             Some(_) if host > 1 && is_founding => self.seat_anew(host, "wipe"),
             Some(id) if self.can_spare(id) => match self.random.chance(750) {
+                true if self.next_id.is_multiple_of(2) => self.damage_files(host),
                 true => self.seat_anew(host, "wipe"),
                 false => self.scale_down(id),
             },
@@ -183,6 +186,15 @@ impl World {
         self.crash(id, Loss::Drop, false, back_after);
     }
 
+    /// The member of `host` cannot open its files, and asks to be replaced (`--self-repair`).
+    fn damage_files(&mut self, host: u64) {
+        let id = self.next_id;
+        self.seat_anew(host, "damage-files");
+        if let Some(seat) = self.members.get_mut(&id).and_then(|it| it.seat.as_mut()) {
+            seat.is_damaged = true;
+        }
+    }
+
     /// Runs until every host that stays has a voter.
     pub(super) fn expect_all_hosts_to_vote(&mut self) {
         let is_whole = |world: &Self| {
@@ -206,7 +218,7 @@ impl World {
     }
 
     /// Ends a run: all disks but one are lost, and the empty members must wait, whether or not they
-    /// reach the last one. Once that is lost too, they must found a cluster.
+    /// reach the last one, and also if it is damaged. Once it is lost, they must found a cluster.
     pub(super) fn lose_all_disks(&mut self) {
         let staying = self.seated().filter(|(_, seat)| !seat.is_leaving);
         let Some((last, last_host)) = staying.last().map(|(it, seat)| (it.id, seat.host)) else {
@@ -232,6 +244,8 @@ impl World {
             }
             self.strike(Fault::Heal);
         }
+        self.damage_files(last_host);
+        self.run_until(self.record.now() + RESTRAINT, |_| false);
         self.seat_anew(last_host, "wipe-last");
         let deadline = self.record.now() + RECOVERY_MAX;
         if !self.run_until(deadline, |world| world.managed.foundings_count == 2) {

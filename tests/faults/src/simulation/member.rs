@@ -183,14 +183,10 @@ impl SimulatedMember {
         let (id, record) = (self.id, self.around.record.clone());
         record.note("start", &[id]);
         self.shows = record.now() * 1000;
-        if self
-            .seat
-            .as_ref()
-            .is_some_and(|seat| seat.enrolment.is_none())
-        {
+        if let Some(seat) = self.seat.as_ref().filter(|seat| seat.enrolment.is_none()) {
             let started = self
                 .config()
-                .and_then(|config| Applying::start(id, &config, &self.around));
+                .and_then(|config| Applying::start(id, seat, &config, &self.around));
             self.applying = started.map_err(|error| record.violated(|| error)).ok();
             return;
         }

@@ -1,4 +1,4 @@
-//! A managed member's place on a host, and its process while its disk is empty.
+//! A managed member's place on a host, and its process while its disk is empty or damaged.
 
 use quoin_server::bootstrap::{Applicant, Enrolment};
 use quoin_server::config::ServerConfig;
@@ -18,6 +18,8 @@ pub(super) struct Seat {
     pub(super) enrolment: Option<Enrolment>,
     /// The operator has asked for the member's removal.
     pub(super) is_leaving: bool,
+    /// Stands for `repair.json`: the disk has the damaged files of the host's former member.
+    pub(super) is_damaged: bool,
 }
 
 /// A running applicant.
@@ -33,6 +35,7 @@ impl Seat {
             hosts_count,
             enrolment: None,
             is_leaving: false,
+            is_damaged: false,
         }
     }
 
@@ -50,11 +53,18 @@ impl Seat {
 impl Applying {
     pub(super) fn start(
         id: u64,
+        seat: &Seat,
         config: &ServerConfig,
         around: &Surroundings,
     ) -> Result<Self, String> {
         let runtime = SteppedRuntime::new().map_err(|error| error.to_string())?;
-        let (applicant, transport) = (Applicant::new(config, id, false), around.network.join(id));
+        // The simulation has no directory to rename. A member that had done so would look empty.
+        let applicant = match seat.is_damaged && !quoin_failpoint::planted!("repair-renames-first")
+        {
+            true => Applicant::damaged(config, id, super::CLUSTER_ID),
+            false => Applicant::new(config, id, false),
+        };
+        let transport = around.network.join(id);
         let (record, (decided, decision)) = (around.record.clone(), oneshot::channel());
         runtime.handle().spawn(async move {
             let report = |reason| record.tell(|| format!("member {id} waits: {reason}"));

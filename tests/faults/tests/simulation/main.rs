@@ -415,6 +415,12 @@ fn a_short_listing_expires_nothing() {
 }
 
 #[test]
+fn a_damaged_member_lets_no_cluster_be_founded() {
+    let plant = "repair-renames-first";
+    assert_harmless_unless(Situation::Managed, plant, 1, "founds a cluster beside");
+}
+
+#[test]
 fn an_outdated_list_founds_no_second_cluster() {
     assert_harmless_unless(
         Situation::Managed,
