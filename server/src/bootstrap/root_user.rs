@@ -48,7 +48,7 @@ async fn enable_now(context: &Context, password: &str) {
     let is_due = || has_own_users(context) && !context.auth.is_enforced();
     let mut retries = RETRIES;
     while is_due() {
-        match try_enable(&AuthService::new(context.clone()), password).await {
+        match try_enable(context, password).await {
             Ok(()) => tracing::info!("enabled authentication, as --root-password-file asks"),
             Err(status) if is_due() => {
                 let error = status.message();
@@ -64,7 +64,14 @@ async fn enable_now(context: &Context, password: &str) {
     }
 }
 
-async fn try_enable(auth: &AuthService, password: &str) -> Result<(), Status> {
+async fn try_enable(context: &Context, password: &str) -> Result<(), Status> {
+    let auth = AuthService::new(context.clone());
+    // Without client certificates nobody could log in as this root, and the API cannot give it a
+    // password.
+    if context.auth.state().is_passwordless(ROOT) {
+        let user = pb::AuthUserDeleteRequest { name: ROOT.into() };
+        auth.user_delete(Request::new(user)).await?;
+    }
     // An existing root keeps its password. Any other such refusal fails a later step.
     let unless_present = |status: Status| match status.code() {
         Code::FailedPrecondition => Ok(()),

@@ -23,7 +23,7 @@ async fn stopped(options: Options) -> Cluster {
     cluster
 }
 
-/// Damage in the log's last frame would look like a torn write, so others follow.
+/// Each member answers its later puts only when it has the mark.
 async fn write_mark(cluster: &Cluster) {
     put(cluster, 0, "k", MARK).await;
     for member in [0, 1, 2, 0, 1, 2] {
@@ -119,6 +119,29 @@ async fn a_cut_log_a_changed_id_and_a_damaged_keyring_count_as_damage() {
         assert!(path(&cluster, member, "member.damaged").exists(), "{name}");
         assert_whole(&cluster, member).await;
     }
+}
+
+#[tokio::test]
+async fn a_missing_file_of_the_state_counts_as_damage() {
+    let mut cluster = stopped(Options::new(3)).await;
+    let files = files_under(&path(&cluster, 0, "member"));
+    fs::remove_file(files.iter().find(|it| it.ends_with("state.redb")).unwrap()).unwrap();
+    start(&mut cluster, &[0, 1, 2]).await;
+    assert_whole(&cluster, 0).await;
+}
+
+#[tokio::test]
+async fn a_member_whose_log_has_lost_its_end_does_not_vote_without_the_flag_either() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    write_mark(&cluster).await;
+    cluster.kill_all().unwrap();
+    let file = path(&cluster, 0, "member/wal/0000000000000001.wal");
+    let bytes = fs::read(&file).unwrap();
+    let last_frame = memchr::memmem::rfind(&bytes, b"QWF1").unwrap();
+    fs::write(file, &bytes[..last_frame]).unwrap();
+    cluster.start_member(0).unwrap();
+    wait_logged(&cluster, "the file was truncated").await;
+    wait_ended(&mut cluster, 0).await;
 }
 
 #[tokio::test]

@@ -14,7 +14,11 @@ async fn no_client_is_served_before_authentication_is_on_and_root_keeps_its_pass
     let file = tempfile::NamedTempFile::new().unwrap();
     let flag = format!("--root-password-file={}", file.path().display());
     let mut cluster = Cluster::prepare(Options::new(3).flags([flag])).unwrap();
-    for password in ["first\n", "second"] {
+    for (password, valid) in [
+        ("first\n", "first"),
+        ("second", "first"),
+        ("third", "third"),
+    ] {
         fs::write(file.path(), password).unwrap();
         cluster.start_all().unwrap();
         let refused = wait::until("the refusal", wait::DEADLINE, async || {
@@ -31,7 +35,19 @@ async fn no_client_is_served_before_authentication_is_on_and_root_keeps_its_pass
                 .ok_or(status)
         });
         refused.await.unwrap();
-        ctl(&cluster, "--user=root:first auth disable").unwrap();
+        // A member that is still starting would enable it again.
+        for member in 0..3 {
+            let process = cluster.process(member).unwrap();
+            process
+                .wait_output("ready to serve client requests", wait::DEADLINE)
+                .await
+                .unwrap();
+        }
+        ctl(&cluster, &format!("--user=root:{valid} auth disable")).unwrap();
+        if password == "second" {
+            ctl(&cluster, "user delete root").unwrap();
+            ctl(&cluster, "user add root --no-password").unwrap();
+        }
         cluster.kill_all().unwrap();
     }
 }

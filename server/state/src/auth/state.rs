@@ -297,6 +297,13 @@ impl State {
         }
     }
 
+    /// Whether the user exists, and was made so that it can have no password.
+    #[doc(hidden)]
+    pub fn is_passwordless(&self, name: &str) -> bool {
+        let account = self.users.get(name.as_bytes());
+        account.is_some_and(|account| !has_password(&account.user))
+    }
+
     /// The roles of a user, for root and for that user.
     pub fn roles_of(&self, caller: Caller<'_>, name: &str) -> Result<Vec<String>, Error> {
         if caller.user != name.as_bytes() {

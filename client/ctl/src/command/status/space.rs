@@ -16,7 +16,11 @@ pub(super) async fn add_prefixes(survey: &mut Survey, client: &Client) {
         && let Ok(top) = client.top(TopRequest::default()).await
     {
         for row in top.stored.iter().take(PREFIXES_COUNT) {
-            let (prefix, size) = (plain(&row.prefix), unit::size(row.bytes.unsigned_abs()));
+            let prefix = match row.prefix.is_empty() {
+                true => "keys without a slash".to_owned(),
+                false => plain(&row.prefix).to_string(),
+            };
+            let size = unit::size(row.bytes.unsigned_abs());
             survey.largest_prefixes.push(format!("{prefix} ({size})"));
         }
     }

@@ -208,8 +208,9 @@ impl Top {
             {
                 due = Instant::now() + FULL_REMINDER_INTERVAL;
                 stored.sort_by_key(|row| -row.bytes);
-                let name = |it: &StoredPrefix| {
-                    format!("{} ({} bytes)", it.prefix.escape_ascii(), it.bytes)
+                let name = |it: &StoredPrefix| match it.prefix.is_empty() {
+                    true => format!("keys without a slash ({} bytes)", it.bytes),
+                    false => format!("{} ({} bytes)", it.prefix.escape_ascii(), it.bytes),
                 };
                 tracing::error!(
                     largest_prefixes =

@@ -101,7 +101,15 @@ impl RedbOpener {
     /// Opens the file of the engine in `directory`.
     pub(super) fn existing_file(directory: &Path) -> Result<File, Error> {
         let path = directory.join(FILE_NAME);
-        let file = File::options().read(true).write(true).open(path);
+        let file = File::options().read(true).write(true).open(&path);
+        // `CURRENT` names a state only once its files are durable, so this is damage.
+        let file = file.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{} is missing", path.display()),
+            ),
+            _ => error,
+        });
         let file = file.map_err(failed("open"))?;
         if file.metadata().map_err(failed("open"))?.len() == 0 {
             // redb would make a new database of it.
