@@ -175,7 +175,7 @@ fn single(options: &Options, workload: &Workload) -> Result<()> {
 async fn starts(flags: ReadyFlags) -> Result<()> {
     let binary: PathBuf = match flags.binary {
         Some(path) => path,
-        None => quoin_tests::binaries::quoin()?,
+        None => crate::binaries::quoin()?,
     };
     let (mut ready, mut idle) = (Vec::new(), Vec::new());
     for _ in 0..flags.tries {

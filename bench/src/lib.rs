@@ -15,6 +15,7 @@
 pub mod aged;
 pub mod archive;
 pub mod arrivals;
+mod binaries;
 pub mod clients;
 pub mod commands;
 pub mod compaction;

@@ -121,7 +121,9 @@ fn commit() -> String {
     let Some(commit) = git(&["rev-parse", "--short", "HEAD"]) else {
         return "unknown".to_owned();
     };
-    let changed = git(&["status", "--porcelain", "--untracked-files=no"]);
+    // An earlier benchmark's report is no change to what is measured.
+    let reports = ":(top,exclude)docs/benchmarks";
+    let changed = git(&["status", "--porcelain", "-uno", "--", ":/", reports]);
     match changed.as_deref() {
         Some("") => commit,
         _ => format!("{commit} and changes"),

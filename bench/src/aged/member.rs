@@ -49,20 +49,25 @@ impl<'a> Member<'a> {
     }
 
     /// Records a figure that only the plain members have.
-    pub(super) fn record(&mut self, title: &str, target: Target, value: f64) {
+    pub(super) fn record(&mut self, title: &str, target: Target, value: impl Into<Figure> + Copy) {
         if !self.is_encrypted {
             let mut table = self.table.borrow_mut();
-            table.record(self.system, title, target, Figure::Measured(value));
+            table.record(self.system, title, target, value.into());
         }
     }
 
     /// Records a figure with its targets for a plain and an encrypted member. etcd counts for both.
-    pub(super) fn record_both(&mut self, title: &str, [plain, encrypted]: [f64; 2], value: f64) {
+    pub(super) fn record_both(
+        &mut self,
+        title: &str,
+        [plain, encrypted]: [f64; 2],
+        value: impl Into<Figure> + Copy,
+    ) {
         self.record(title, Target::OfEtcd(plain), value);
         if self.is_encrypted || self.system.is_etcd() {
             let (title, target) = (format!("encrypted: {title}"), Target::OfEtcd(encrypted));
             let mut table = self.table.borrow_mut();
-            table.record(self.system, &title, target, Figure::Measured(value));
+            table.record(self.system, &title, target, value.into());
         }
     }
 

@@ -9,7 +9,7 @@ use super::objects::{END, key};
 use super::updates::CLIENTS_COUNT;
 use crate::compare::statistics::Spread;
 use crate::connection::{Call, Connection, Frames};
-use crate::report::table::Target;
+use crate::report::table::{Figure, Target};
 use crate::{Result, dataset::all, error::ensure, progress::note, random::Random, usage};
 
 /// The page of kube-apiserver's watch cache.
@@ -57,21 +57,21 @@ async fn take_turn(member: &mut Member<'_>, number: u64) -> Result<Turn> {
 }
 
 fn record(member: &mut Member<'_>, turns: &[Turn]) -> Result<()> {
-    let median = |figure: fn(&Turn) -> f64| {
-        Spread::of(&Vec::from_iter(turns.iter().map(figure))).map_or(f64::NAN, |it| it.median)
+    let spread = |figure: fn(&Turn) -> f64| {
+        Spread::of(&Vec::from_iter(turns.iter().map(figure))).map_or(Figure::Failed, Figure::Rounds)
     };
-    let took = median(|it| it.large_pages);
+    let took = spread(|it| it.large_pages);
     member.record_both("list all in pages of 10,000, s", [0.5, 0.8], took);
     // etcd maps its file.
     if !member.system.is_etcd() {
         let title = "bytes read for that list, over its pairs";
-        member.record(title, Target::AtMost(2.0), median(|it| it.read_ratio));
+        member.record(title, Target::AtMost(2.0), spread(|it| it.read_ratio));
     }
-    let took = median(|it| it.streamed);
+    let took = spread(|it| it.streamed);
     member.record_both("list all by RangeStream, s", [0.5, 0.8], took);
-    let took = median(|it| it.small_pages);
+    let took = spread(|it| it.small_pages);
     member.record_both("list all in pages of 500, s", [0.15, 0.15], took);
-    let micros = median(|it| it.get_micros);
+    let micros = spread(|it| it.get_micros);
     member.record_both("CPU per random get, us", [0.3, 1.0], micros);
     let mebibytes = (usage::anonymous_bytes(member.pid()?)? >> 20) as f64;
     let title = "memory without mapped files, MiB";

@@ -1,13 +1,13 @@
 //! Runs the parts in order, and rewrites the page after each.
 
-use std::{cell::RefCell, fs, path::PathBuf};
+use std::{cell::RefCell, path::PathBuf};
 
 use clap::{Args, value_parser};
 
 use super::{api_server, member::Member, objects::Objects, reads, starts, updates};
 use crate::progress::{note, print};
-use crate::report::{figures::preamble, table::Table};
-use crate::{Error, Result, compare::system::System, machine::Machine};
+use crate::report::{facts::preamble, output::save, table::Table, text::with_commas};
+use crate::{Result, compare::system::System, machine::Machine};
 
 /// Makes values of 2 KiB.
 const DATA_BYTES: usize = 1968;
@@ -69,18 +69,9 @@ pub async fn run(flags: &Flags) -> Result<()> {
         output,
         ..
     } = flags;
-    let mut command = format!(
-        "aged --keys {keys} --updates {updates} --compact-every {compact_every} \
-         --read-turns {read_turns} --history-keys {history_keys}"
-    );
-    command.extend(
-        flags
-            .api_server
-            .as_ref()
-            .map(|_| " --api-server kube-apiserver"),
-    );
-    let fact = ("etcd", etcd.as_ref().map_or("not run", |it| &it.version));
-    let preamble = preamble("An aged store", &command, &Machine::survey()?, fact);
+    let title = format!("An aged store of {} keys", with_commas(*keys as f64));
+    let measured = [&quoin].into_iter().chain(&etcd);
+    let preamble = preamble(&title, "aged", &Machine::survey()?, measured, &[]);
     let encrypted = (!flags.no_encryption).then_some((&quoin, true));
     let (table, mut members) = (RefCell::new(Table::default()), Vec::new());
     let systems = [
@@ -92,10 +83,7 @@ pub async fn run(flags: &Flags) -> Result<()> {
         let objects = Objects::new(*keys, DATA_BYTES);
         members.push(Member::start(system, is_encrypted, objects, &table).await?);
     }
-    let write = || {
-        fs::write(output, format!("{preamble}{}", table.borrow()))
-            .map_err(Error::io(output.display().to_string()))
-    };
+    let write = || save(output, &format!("{preamble}{}", table.borrow()));
     updates::measure(&mut members, *updates, *compact_every).await?;
     write()?;
     reads::measure(&mut members, *read_turns).await?;

@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{path::Path, slice, thread};
 
-use quoin_tests::{binaries, cluster::Options as ClusterOptions};
+use quoin_tests::cluster::Options as ClusterOptions;
 
 use super::testbed::{Testbed, total, wait_archived, wait_at_rest};
 use crate::report::figures::{Target, row};
 use crate::{
-    Error, Result,
+    Error, Result, binaries,
     compare::{costs, deployment::complete, plan::KEYS_WRITTEN_COUNT},
     error::ensure,
     load,

@@ -7,7 +7,7 @@ use std::{fs, thread, time::Duration};
 use quoin_tests::cluster::Options as ClusterOptions;
 
 use super::testbed::{Testbed, wait_archived, wait_at_rest};
-use crate::report::figures::{Target, row};
+use crate::report::figures::{Target, ranged, row};
 use crate::{
     Error, Result,
     compare::deployment::{Deployment, complete},
@@ -84,9 +84,9 @@ pub(super) async fn measure(testbed: &Testbed<'_>) -> Result<Vec<String>> {
 
     let ratio = |title: &str, position: usize| {
         let (with, without) = (&p99s[position], &p99s[PLAIN]);
-        let ratio = Spread::of_ratios(with, without).map_or(f64::NAN, |spread| spread.median);
+        let ratio = Spread::of_ratios(with, without);
         let measured = format!("by round {with:.2?} ms against {without:.2?} ms");
-        row(title, &measured, ratio, Target::AtMost(1.2))
+        ranged(title, &measured, ratio, Target::AtMost(1.2))
     };
     let mebibytes = (keys.keys_count * VALUE_BYTES as u64) >> 20;
     Ok(vec![

@@ -8,7 +8,7 @@ use crate::{
     flags::{ArchiveFlags, ArchivePart},
     machine::Machine,
     progress::note,
-    report::figures::Page,
+    report::{facts::preamble, figures::Page},
 };
 
 /// Measures the chosen parts and writes the page. A missed target is no error.
@@ -18,12 +18,12 @@ use crate::{
 /// failed is an error too.
 pub async fn run(flags: &ArchiveFlags) -> Result<()> {
     let testbed = Testbed::new(flags)?;
-    let (rounds, scale, rate) = (flags.rounds, flags.scale, flags.rate);
-    let command = format!("archive --rounds {rounds} --scale {scale} --rate {rate}");
     let url = flags.url.as_ref().map(ToString::to_string);
     let storage = url.as_deref().unwrap_or("a directory on the members' disk");
     let fact = ("archive", storage);
-    let mut page = Page::new("Continuous backup", &command, &Machine::survey()?, fact);
+    let (machine, systems) = (Machine::survey()?, [&testbed.system]);
+    let top = preamble("Continuous backup", "archive", &machine, systems, &[fact]);
+    let mut page = Page::new(top);
     let parts = match flags.only.as_slice() {
         [] => ArchivePart::value_variants(),
         chosen => chosen,

@@ -25,7 +25,7 @@ const SCRAPE_PAUSE: Duration = Duration::from_secs(1);
 /// The server and the flags of a run.
 pub(super) struct Testbed<'a> {
     pub(super) flags: &'a ArchiveFlags,
-    system: System,
+    pub(super) system: System,
 }
 
 /// The place of one cluster's archive. It must outlive the cluster.

@@ -7,9 +7,12 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
 use super::{failover::Situation, worker::Worker};
-use crate::compare::statistics::Spread;
+use crate::compare::{statistics::Spread, system::System};
 use crate::flags::ClientsFlags;
-use crate::report::figures::{Page, Target, row};
+use crate::report::{
+    facts::preamble,
+    figures::{Page, Target, ranged, row},
+};
 use crate::{Error, Result, error::ensure, machine::Machine, progress::note, usage::Usage};
 
 /// Ours comes first.
@@ -21,17 +24,11 @@ const CLIENTS: [&str; 3] = ["quoin-client", "clientv3", "etcd-client"];
 /// A client does not build, a row has failed, or the page cannot be written.
 pub async fn run(flags: &ClientsFlags) -> Result<()> {
     let programs = build()?;
-    let options = |count| Options::new(count).binary(flags.quoin.clone());
-    let (command, order) = (
-        format!("clients --rounds {}", flags.rounds),
-        CLIENTS.join(" / "),
-    );
-    let mut page = Page::new(
-        "Clients",
-        &command,
-        &Machine::survey()?,
-        ("measured", &order),
-    );
+    let quoin = System::quoin(flags.quoin.clone())?;
+    let options = |count| Options::new(count).binary(Some(quoin.binary.clone()));
+    let (machine, order) = (Machine::survey()?, CLIENTS.join(" / "));
+    let facts = [("measured", order.as_str())];
+    let mut page = Page::new(preamble("Clients", "clients", &machine, [&quoin], &facts));
     for (situation, title) in Situation::ALL.into_iter().filter(|_| !flags.speed_only) {
         note(title);
         let mut losses = [0.0; 3];
@@ -89,25 +86,19 @@ async fn speed(
     }
     let median = |all: &[f64]| Spread::of(all).map_or(f64::NAN, |it| it.median);
     // Within each round, because the machine's speed drifts by more than the clients differ.
-    let ratio = |all: &[Vec<f64>; 3], other: usize| {
-        median(&Vec::from_iter(
-            all[0]
-                .iter()
-                .zip(&all[other])
-                .map(|(ours, theirs)| ours / theirs),
-        ))
-    };
-    let rate = ratio(&rates, 1).min(ratio(&rates, 2));
-    let cost = ratio(&costs, 1).max(ratio(&costs, 2));
+    let ratios = |all: &[Vec<f64>; 3]| [1, 2].map(|it| Spread::of_ratios(&all[0], &all[it]));
+    let by_median = |a: &Spread, b: &Spread| a.median.total_cmp(&b.median);
+    let rate = ratios(&rates).into_iter().flatten().min_by(by_median);
+    let cost = ratios(&costs).into_iter().flatten().max_by(by_median);
     let [rates, costs] = [rates, costs].map(|all| all.map(|it| median(&it)));
     Ok(vec![
-        row(
+        ranged(
             &format!("{title}: calls a second"),
             &rates.map(|it| format!("{it:.0}")).join(" / "),
             rate,
             Target::AtLeast(1.0),
         ),
-        row(
+        ranged(
             &format!("{title}: the client's CPU per call, us"),
             &costs.map(|it| format!("{it:.1}")).join(" / "),
             cost,

@@ -33,8 +33,9 @@ use crate::{
     flags::CostsFlags,
     load::{self, Options},
     machine::Machine,
-    progress::{Progress, note, print},
+    progress::Progress,
     report::costs::{Cost, Round, render},
+    report::output,
     workload::{
         Workload,
         keys::{Keys, Prefix},
@@ -123,11 +124,7 @@ pub async fn run(flags: &CostsFlags) -> Result<()> {
         progress.step(&format!("added CPU in %, by row: {percents:.1?}"));
         rounds.push(round);
     }
-    let page = render(&machine, idle_share, &rounds);
-    print(&page);
-    fs::write(path, page).map_err(unwritable())?;
-    note(&format!("wrote {}", path.display()));
-    Ok(())
+    output::publish(path, &render(&machine, &system, idle_share, &rounds))
 }
 
 impl Setup {

@@ -13,7 +13,7 @@ use crate::{
     },
     flags::CompareFlags,
     machine::{self, Machine},
-    progress::{Progress, note, print},
+    progress::{Progress, note},
     ready::{self, Start},
     report,
 };
@@ -58,20 +58,21 @@ pub async fn run(flags: CompareFlags) -> Result<()> {
     let text = report::page::render(&session);
     let plots = report::plots(&session);
     fs::create_dir_all(folder).map_err(Error::io(folder.display().to_string()))?;
-    let page = (report::PAGE, text.clone());
-    for (name, content) in plots.into_iter().chain([page]) {
-        let path = folder.join(name);
-        fs::write(&path, content).map_err(Error::io(path.display().to_string()))?;
-        note(&format!("wrote {}", path.display()));
+    for (name, svg) in plots {
+        report::output::save_plot(&folder.join(name), &svg)?;
     }
-    print(&text);
-    Ok(())
+    report::output::publish(&folder.join(report::PAGE), &text)
 }
 
 impl Session {
     /// The works that ran, in their order.
     pub fn works(&self) -> impl Iterator<Item = &Work> {
         self.stages.iter().flat_map(|stage| &stage.works)
+    }
+
+    /// The systems' names and versions, for a legend.
+    pub(crate) fn labels(&self) -> [String; 2] {
+        self.systems.each_ref().map(System::label)
     }
 
     /// A work by its short name, whether it ran or not.

@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use crate::{Error, Result, flags::CompareFlags};
+use crate::{Error, Result, binaries, flags::CompareFlags};
 
 /// Where the reference server's build puts it, under the user's cache folder.
 const CACHED_ETCD: &str = "quoin-peer/bin/etcd";
@@ -19,10 +19,12 @@ const ETCD: &str = "etcd";
 pub struct System {
     /// Its name in the report.
     pub name: &'static str,
-    /// The first two lines it prints about its version.
+    /// Its own version, such as 3.7.3.
     pub version: String,
     /// Its server binary.
     pub binary: PathBuf,
+    /// True if this run has built it from the checkout.
+    pub is_built_here: bool,
 }
 
 impl System {
@@ -65,8 +67,15 @@ impl System {
     /// # Errors
     /// The binary is not there or does not run.
     pub fn quoin(binary: Option<PathBuf>) -> Result<Self> {
-        let binary = binary.map_or_else(quoin_tests::binaries::quoin, Ok)?;
-        Self::new("Quoin", binary)
+        Ok(Self {
+            is_built_here: binary.is_none() && !binaries::is_overridden(),
+            ..Self::new("Quoin", binary.map_or_else(binaries::quoin, Ok)?)?
+        })
+    }
+
+    /// Its name and version, for a legend.
+    pub(crate) fn label(&self) -> String {
+        format!("{} {}", self.name, self.version)
     }
 
     fn new(name: &'static str, binary: PathBuf) -> Result<Self> {
@@ -76,10 +85,19 @@ impl System {
         let text = String::from_utf8_lossy(&output.stdout);
         Ok(Self {
             name,
-            version: text.lines().take(2).collect::<Vec<_>>().join(", "),
+            version: version(&text).to_owned(),
             binary,
+            is_built_here: false,
         })
     }
+}
+
+/// Quoin's first line has the version of etcd's API, and its second line its own.
+fn version(output: &str) -> &str {
+    let after = |prefix: &str| output.lines().find_map(|line| line.strip_prefix(prefix));
+    after("Git SHA: quoin ")
+        .or_else(|| after("etcd Version: "))
+        .unwrap_or("unknown")
 }
 
 /// The etcd in PATH, or else the cached build.
@@ -93,4 +111,16 @@ fn find_etcd() -> Result<PathBuf> {
     let cached = cache.map(|cache| cache.join(CACHED_ETCD));
     let found = installed.chain(cached).find(|path| path.is_file());
     found.ok_or_else(|| Error::Flags("no etcd found; name one with --etcd PATH".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_system_has_its_own_version() {
+        assert_eq!(version("etcd Version: 3.6.1\nGit SHA: abc\n"), "3.6.1");
+        let output = quoin_server::config::version_text();
+        assert_eq!(version(&output), env!("CARGO_PKG_VERSION"));
+    }
 }

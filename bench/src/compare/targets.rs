@@ -1,6 +1,6 @@
 //! What Quoin set out to reach, as ratios to etcd in one run.
 //!
-//! Rows and bounds are those of the project's goal; the report holds every one
+//! Rows and bounds are those of the project's goal; the terminal holds every one
 //! of them against what was measured, missed ones and unmeasured ones too.
 //! The target for puts beside a compaction is in [`crate::compaction`]; those for the costs
 //! of features are in `report/costs`.

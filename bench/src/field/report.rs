@@ -1,14 +1,21 @@
-//! The page: one table for each site, with a line for each figure of a row.
+//! The page: a plot, and one table for each site, with a line for each figure of a row.
+
+use std::path::Path;
 
 use super::{
     plan::{Load, Row, Site},
     testbed::Floor,
 };
 use crate::{
+    Result,
     compare::{metric::Metric, sample::Sample, statistics::Spread, system::System},
-    flags::FieldFlags,
     machine::Machine,
-    report::text::{self, NOTHING},
+    report::{
+        bars::{self, Group},
+        facts::preamble,
+        output,
+        text::{self, NOTHING},
+    },
 };
 
 /// The target of p99, as a multiple of the median's.
@@ -28,7 +35,11 @@ pub(super) struct Round {
 /// The page so far.
 #[derive(Debug)]
 pub(super) struct Page {
-    text: String,
+    top: String,
+    tables: String,
+    /// The plot's legend, and its bars by site.
+    labels: [String; 2],
+    groups: Vec<Group>,
     /// Name of the system that Quoin is compared with.
     other: &'static str,
     /// Targets relative to etcd are not judged against a baseline.
@@ -37,40 +48,30 @@ pub(super) struct Page {
 
 impl Page {
     /// Begins with the command and the machine. Quoin is the first of `systems`.
-    pub(super) fn new(flags: &FieldFlags, machine: &Machine, systems: &[System]) -> Self {
-        let mut command = format!("--rounds {} --seconds {}", flags.rounds, flags.seconds);
-        command.extend(flags.only.iter().map(|only| format!(" --only {only}")));
-        command.extend(flags.no_etcd.then_some(" --no-etcd"));
-        if flags.baseline.is_some() {
-            command.push_str(" --baseline BINARY --output FILE");
-        }
-        let version = |system: &System| format!("| {} | {} |\n", system.name, system.version);
-        let versions: String = systems.iter().map(version).collect();
+    pub(super) fn new(machine: &Machine, systems: &[System]) -> Self {
         let other = systems.get(1).map_or("etcd", |system| system.name);
-        let text = format!(
-            "# Zones, regions and slow disks\n\n\
-             ```\ncargo run --release -p quoin-bench -- field {command}\n```\n\n\
-             | | |\n| --- | --- |\n\
-             | machine | {}, {}, kernel {} |\n\
-             | load average before | {} |\n\
-             | sources | {} |\n{versions}\n\
-             The floor is one round trip, plus one sync for a replicated write. A ratio is Quoin \
-             over {other}, paired by round.\nFigures are medians of the rounds; in parentheses \
-             are the least and the greatest. The rows and the method\nare in \
-             [README.md](README.md#field).\n",
-            machine.processor, machine.memory, machine.kernel, machine.load, machine.commit,
+        let title = "Zones, regions and slow disks";
+        let top = format!(
+            "{}The floor is one round trip, plus one sync for a replicated write. A ratio is Quoin \
+             over {other}, paired by round.\nFigures are medians; in parentheses are the least \
+             and the greatest round.\n",
+            preamble(title, "field", machine, systems, &[]),
         );
         Self {
-            text,
+            top,
+            tables: String::new(),
+            labels: [1, 0].map(|it| systems.get(it).map(System::label).unwrap_or_default()),
+            groups: Vec::new(),
             other,
             has_etcd: systems.iter().any(System::is_etcd),
         }
     }
 
-    /// Adds a site's table.
+    /// Adds a site's table and bars.
     pub(super) fn add(&mut self, site: &Site, rounds: &[Round]) {
+        self.groups.push(group(site, rounds));
         let (title, other) = (site.title, self.other);
-        self.text += &format!(
+        self.tables += &format!(
             "\n## {title}\n\n\
              Round trip {:?}, measured {} ms. Sync {:?}, measured {} ms.\n\n\
              | row | figure | Quoin | {other} | Quoin, floors | {other}, floors | ratio | target \
@@ -88,18 +89,52 @@ impl Page {
             let mut name = format!("`{}` ", site.name_of(row));
             for metric in metrics {
                 let cells = cells(row, position, *metric, rounds, self.has_etcd);
-                self.text += &format!("| {name}| {} |\n", cells.join(" | "));
+                self.tables += &format!("| {name}| {} |\n", cells.join(" | "));
                 name.clear();
             }
         }
     }
 
-    /// The whole page.
-    pub(super) fn finish(mut self, failures: &[String]) -> String {
-        if !failures.is_empty() {
-            self.text += &format!("\n## Failures\n\n- {}\n", failures.join("\n- "));
+    /// Writes the page. One named `NAME.md` gets its plot as `NAME.svg`.
+    pub(super) fn write(self, path: &Path, failures: &[String]) -> Result<()> {
+        let (mut text, plot) = (self.top, path.with_extension("svg"));
+        let has_plot = path.extension().is_some_and(|it| it == "md");
+        if has_plot {
+            let name = plot.file_name().unwrap_or_default().to_string_lossy();
+            text += &format!("\n![Median latency by row]({})\n", name.replace(' ', "%20"));
         }
-        self.text
+        text += &self.tables;
+        if !failures.is_empty() {
+            text += &format!("\n## Failures\n\n- {}\n", failures.join("\n- "));
+        }
+        output::publish(path, &text)?;
+        if has_plot {
+            let caption = "Each figure is the median latency of a call, so less is better.";
+            output::save_plot(&plot, &bars::render(&self.labels, &self.groups, caption))?;
+        }
+        Ok(())
+    }
+}
+
+/// The median latencies of a site's rows.
+fn group(site: &Site, rounds: &[Round]) -> Group {
+    let pairs = site.rows.iter().enumerate().map(|(position, row)| {
+        let of = |system: usize| {
+            spread(rounds, |it| {
+                it.samples[system].get(position)?.value(Metric::P50)
+            })
+        };
+        (row.name, [of(1), of(0)])
+    });
+    let (title, round_trip, sync) = (
+        site.title,
+        site.round_trip.as_millis(),
+        site.sync.as_millis(),
+    );
+    Group {
+        title: format!("{title}: round trip {round_trip} ms, sync {sync} ms"),
+        unit: "ms",
+        pairs: pairs.collect(),
     }
 }
 
@@ -134,7 +169,7 @@ fn cells(
         text::median(spread(rounds, |round| value(round, 0))),
         text::median(spread(rounds, |round| value(round, 1))),
         text::ratio(floors(0)),
-        text::median(floors(1)),
+        text::ratio(floors(1)),
         text::ratio(ratio),
         format!("<= {most:.2} {unit}"),
         verdict.to_owned(),

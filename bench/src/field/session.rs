@@ -1,6 +1,6 @@
 //! The whole run: sites, rounds with the systems in alternating order, and the page.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use super::{
     plan::{self, Site},
@@ -13,7 +13,7 @@ use crate::{
     error::ensure,
     flags::FieldFlags,
     machine::Machine,
-    progress::{Progress, note, print},
+    progress::{Progress, note},
 };
 
 /// Measures the chosen rows and writes the page. A missed target is no error.
@@ -38,7 +38,7 @@ pub async fn run(flags: &FieldFlags) -> Result<()> {
         progress: Progress::new(rows_count * systems.len() * flags.rounds.get()),
         failures: Vec::new(),
     };
-    let mut page = Page::new(flags, &Machine::survey()?, &systems);
+    let mut page = Page::new(&Machine::survey()?, &systems);
     for site in &sites {
         let mut rounds = Vec::new();
         for number in 0..flags.rounds.get() {
@@ -46,11 +46,7 @@ pub async fn run(flags: &FieldFlags) -> Result<()> {
         }
         page.add(site, &rounds);
     }
-    let text = page.finish(&session.failures);
-    print(&text);
-    let path = flags.output.display();
-    fs::write(&flags.output, text).map_err(Error::io(path.to_string()))?;
-    note(&format!("wrote {path}"));
+    page.write(&flags.output, &session.failures)?;
     ensure(session.failures.is_empty(), || session.failures.join("\n"))
 }
 

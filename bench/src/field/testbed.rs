@@ -5,17 +5,14 @@
 
 use std::{path::Path, process::Command, sync::LazyLock, thread, time::Duration};
 
-use quoin_tests::{
-    binaries,
-    cluster::{Cluster, Options as ClusterOptions},
-};
+use quoin_tests::cluster::{Cluster, Options as ClusterOptions};
 
 use super::{
     plan::{At, Load, RATE, Row, Site},
     relay::{self, Relay},
 };
 use crate::{
-    Error, Result,
+    Error, Result, binaries,
     compare::{
         deployment::{Deployment, complete},
         sample::Sample,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Moves the clients' connections off the Raft thread, as on more than two processors.
-const THREADS_FLAG: &str = "--rpc-threads=2";
+pub(super) const THREADS_FLAG: &str = "--rpc-threads=2";
 /// Titles, and the start of each thread's name.
 const THREADS: [(&str, &str); 3] = [
     ("Raft thread", "raft-"),

@@ -1,7 +1,7 @@
 //! Runs the chosen parts on one system after the other, and rewrites the page after each.
 
 use std::{
-    env, fs,
+    env,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,8 +16,8 @@ use crate::{
     flags::{LargeFlags, LargePart},
     machine::Machine,
     progress::{note, print},
-    report::figures::preamble,
     report::table::{Figure, Table, Target},
+    report::{facts::preamble, output, text::with_commas},
     usage,
 };
 
@@ -51,15 +51,17 @@ pub async fn run(flags: &LargeFlags) -> Result<()> {
     let beside_etcd = etcd
         .as_ref()
         .map(|etcd| etcd.binary.with_file_name("etcdctl"));
+    let title = format!("A large store of {} keys", with_commas(flags.keys as f64));
+    let systems = [&quoin].into_iter().chain(&etcd);
     let fact = (
-        "etcd",
-        etcd.as_ref().map_or("not run", |etcd| &etcd.version),
+        "thread mode of the rows on CPU per put",
+        &*format!("`{}`", serial::THREADS_FLAG),
     );
     let mut session = Session {
         flags,
         parts,
         etcdctl: flags.etcdctl.clone().or(beside_etcd),
-        preamble: preamble("A large store", &command(flags), &Machine::survey()?, fact),
+        preamble: preamble(&title, "large", &Machine::survey()?, systems, &[fact]),
         failures: Vec::new(),
     };
     session.check_disk(&env::temp_dir())?;
@@ -154,19 +156,6 @@ impl Session<'_> {
     }
 
     fn write(&self, table: &Table) -> Result<()> {
-        let (path, page) = (&self.flags.output, format!("{}{table}", self.preamble));
-        fs::write(path, page).map_err(Error::io(path.display().to_string()))
+        output::save(&self.flags.output, &format!("{}{table}", self.preamble))
     }
-}
-
-/// The command line that repeats the run.
-fn command(flags: &LargeFlags) -> String {
-    let (keys, limit, seconds) = (flags.keys, flags.limit, flags.seconds);
-    let mut command = format!("large --keys {keys} --limit {limit} --seconds {seconds}");
-    if flags.no_etcd {
-        command += " --no-etcd";
-    }
-    let only = flags.only.iter().map(|part| format!(" --only {part:?}"));
-    command.extend(only.map(|flag| flag.to_lowercase()));
-    command
 }

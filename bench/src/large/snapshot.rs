@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
-use quoin_tests::{binaries, process::Process};
+use quoin_tests::process::Process;
 use tempfile::TempDir;
 
 use super::testbed::{MEBIBYTE, Testbed, timed};
 use crate::{
-    Error, Result,
+    Error, Result, binaries,
     report::table::{Figure, Target},
     usage,
 };

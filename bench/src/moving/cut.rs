@@ -61,7 +61,7 @@ pub(super) async fn measure(testbed: &Testbed<'_>, rows: &mut Vec<String>) -> Re
     let title = "longest wait during `cut`, with its comparison of hashes, s";
     rows.extend([
         row(
-            "pause of a writer at the cut, s",
+            "pause of a writer at the cutover, s",
             &measured,
             held,
             Target::AtMost(0.5),
@@ -75,7 +75,7 @@ pub(super) async fn measure(testbed: &Testbed<'_>, rows: &mut Vec<String>) -> Re
     let ((back, gaps), replay) = tokio::try_join!(back, time_replay(&etcd, backlog))?;
     rows.push(replay);
     let (title, measured) = (
-        "pause of a writer at `back`, s",
+        "pause of a writer at the rollback, s",
         format!("reported {}", pause(&back)),
     );
     rows.push(row(
@@ -141,7 +141,7 @@ async fn time_replay(etcd: &Deployment, backlog: RangeInclusive<i64>) -> Result<
     let (count, seconds) = (backlog.count(), started.elapsed().as_secs_f64());
     let measured = format!("{count} puts in {seconds:.1} s");
     Ok(row(
-        "revisions a second on the way back",
+        "revisions a second in a rollback",
         &measured,
         count as f64 / seconds,
         Target::None,

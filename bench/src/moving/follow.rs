@@ -8,7 +8,7 @@ use crate::{
     compare::{costs::VALUE_BYTES, deployment::Deployment, statistics::Spread},
     load::{Options, Outcome, run_checked},
     progress::Progress,
-    report::figures::{Target, row},
+    report::figures::{Target, ranged, row},
     report::text::{median, number},
     workload::keys::{Keys, Prefix},
     workload::range::{Ranges, Rows},
@@ -67,7 +67,7 @@ pub(super) async fn measure(testbed: &Testbed<'_>, rows: &mut Vec<String>) -> Re
         worst("largest lag under saturating puts at etcd, s", &lags),
         worst("time to drain after them, s", &drains),
         ratio(
-            "etcd's puts with and without a follower",
+            "etcd's puts with and without a target cluster",
             "a second",
             &pairs,
             per_second,
@@ -126,10 +126,10 @@ fn ratio(title: &str, unit: &str, pairs: &[Pair], figure: impl Fn(&Outcome) -> f
         .iter()
         .map(|[with, without]| (figure(with), figure(without)));
     let (with, without): (Vec<_>, Vec<_>) = figures.unzip();
-    let ratio = Spread::of_ratios(&with, &without).map_or(f64::NAN, |it| it.median);
+    let ratio = Spread::of_ratios(&with, &without);
     let [with, without] = [with, without].map(|it| median(Spread::of(&it)));
     let measured = format!("{with} against {without} {unit}");
-    row(&format!("{title}, ratio"), &measured, ratio, Target::None)
+    ranged(&format!("{title}, ratio"), &measured, ratio, Target::None)
 }
 
 fn per_second(outcome: &Outcome) -> f64 {

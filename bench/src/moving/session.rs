@@ -8,7 +8,7 @@ use crate::{
     flags::{MoveFlags, MovePart},
     machine::Machine,
     progress::note,
-    report::figures::Page,
+    report::{facts::preamble, figures::Page},
 };
 
 /// Measures the chosen parts and writes the page. A missed target is no error.
@@ -18,9 +18,9 @@ use crate::{
 /// failed is an error too.
 pub async fn run(flags: &MoveFlags) -> Result<()> {
     let testbed = Testbed::new(flags)?;
-    let command = format!("move --rounds {} --scale {}", flags.rounds, flags.scale);
-    let fact = ("etcd", testbed.etcd.version.as_str());
-    let mut page = Page::new("Live move", &command, &Machine::survey()?, fact);
+    let (machine, systems) = (Machine::survey()?, [&testbed.quoin, &testbed.etcd]);
+    let top = preamble("Online migration", "migration", &machine, systems, &[]);
+    let mut page = Page::new(top);
     let parts = match flags.only.as_slice() {
         [] => MovePart::value_variants(),
         chosen => chosen,

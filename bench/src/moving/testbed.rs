@@ -19,7 +19,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Testbed<'a> {
     pub(super) flags: &'a MoveFlags,
     pub(super) etcd: System,
-    quoin: System,
+    pub(super) quoin: System,
 }
 
 impl<'a> Testbed<'a> {

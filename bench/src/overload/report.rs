@@ -4,12 +4,12 @@ use std::fmt::{Result, Write};
 
 use crate::{
     compare::system::System,
-    flags::OverloadFlags,
     machine::Machine,
     overload::{
         outcome::{Outcome, PROBES},
         scenario::{Load, Scenario},
     },
+    report::facts::preamble,
 };
 
 /// One system under one load.
@@ -55,6 +55,9 @@ impl Row<'_> {
         let texts = [&outcome.skipped, &outcome.problem, &outcome.remark];
         let first_line = |text: &String| text.lines().next().unwrap_or_default().to_owned();
         let mut notes: Vec<String> = texts.into_iter().flatten().map(first_line).collect();
+        if outcome.skipped.is_some() {
+            notes.insert(0, "skipped".to_owned());
+        }
         if self.scenario.load == Load::BusyPrefix {
             let delay = outcome.light.event_delay().as_millis();
             notes.push(format!("the light watcher's p99 is {delay} ms"));
@@ -92,63 +95,19 @@ fn figures(outcome: &Outcome) -> String {
 }
 
 /// The whole page.
-pub(super) fn render(
-    flags: &OverloadFlags,
-    machine: &Machine,
-    systems: &[System],
-    rows: &[Row<'_>],
-) -> String {
-    let mut page = String::new();
+pub(super) fn render(machine: &Machine, systems: &[System], rows: &[Row<'_>]) -> String {
+    let mut page = preamble("Overload", "overload", machine, systems, &[]);
     // Writing to a String cannot fail.
-    let _written = write_facts(&mut page, flags, machine, systems)
-        .and_then(|()| write_results(&mut page, rows))
-        .and_then(|()| write_loads(&mut page, rows));
+    let _written = write_results(&mut page, rows).and_then(|()| write_loads(&mut page, rows));
     page
-}
-
-fn write_facts(
-    page: &mut String,
-    flags: &OverloadFlags,
-    machine: &Machine,
-    systems: &[System],
-) -> Result {
-    write!(
-        page,
-        "# Overload\n\n```\ncargo run --release -p quoin-bench -- overload"
-    )?;
-    write!(
-        page,
-        " --scale {} --stop-at {}MiB",
-        flags.scale, flags.stop_at
-    )?;
-    if let Some(mib) = flags.memory_limit {
-        write!(page, " --memory-limit {mib}MiB")?;
-    }
-    if flags.no_etcd {
-        write!(page, " --no-etcd")?;
-    }
-    if !flags.only.is_empty() {
-        write!(page, " --only {}", flags.only.join(","))?;
-    }
-    writeln!(page, "\n```\n\n| | |\n| --- | --- |")?;
-    let (processor, memory, kernel) = (&machine.processor, &machine.memory, &machine.kernel);
-    writeln!(page, "| machine | {processor}, {memory}, kernel {kernel} |")?;
-    writeln!(page, "| 4 KiB write and fdatasync | {} |", machine.sync)?;
-    writeln!(page, "| load average before | {} |", machine.load)?;
-    writeln!(page, "| sources | {} |", machine.commit)?;
-    for system in systems {
-        writeln!(page, "| {} | {} |", system.name, system.version)?;
-    }
-    writeln!(page)
 }
 
 fn write_results(page: &mut String, rows: &[Row<'_>]) -> Result {
     writeln!(
         page,
-        "## Results\n\nGrowth and peak are the largest of the three members. The method is in \
-         [README.md](README.md#overload).\n\n\
+        "## Results\n\nGrowth and peak are the largest of the three members.\n\n\
          | load | system | growth | peak | elections | killed | light client's worst wait, ms: {} \
-         | light calls refused | heavy calls completed / refused / given up | |\n\
+         | light calls refused | heavy calls completed / refused / given up | targets |\n\
          | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- |",
         PROBES.join(" / ")
     )?;
@@ -169,9 +128,8 @@ fn write_results(page: &mut String, rows: &[Row<'_>]) -> Result {
 fn write_loads(page: &mut String, rows: &[Row<'_>]) -> Result {
     writeln!(
         page,
-        "\n## Loads and bounds\n\nQuoin must also have no election, lose no member, refuse no \
-         light call and complete some heavy call.\n\n\
-         | | load | heavy clients | `--scale` multiplies | growth, at most | wait, at most |\n\
+        "\n## Loads\n\n\
+         | | load | heavy clients | `--scale` multiplies | target: growth | target: wait |\n\
          | ---: | --- | --- | --- | ---: | ---: |"
     )?;
     for Row { scenario, .. } in rows.iter().filter(|row| !row.system.is_etcd()) {

@@ -236,7 +236,7 @@ impl Scenario {
             ),
             Load::BusyPrefix => format!(
                 "{clients} watchers, 10 on a stream and 100 on a connection, watch {items} puts at \
-                 2,000 a second; the light watcher's p99 must be 100 ms"
+                 2,000 a second"
             ),
         }
     }

@@ -13,7 +13,8 @@ use crate::{
         scenario::{Load, Scenario},
         trial,
     },
-    progress::{Progress, note, print},
+    progress::{Progress, note},
+    report::output,
 };
 
 /// Runs the loads, prints the report and writes it to a file.
@@ -53,10 +54,7 @@ pub async fn run(flags: &OverloadFlags) -> Result<()> {
             rows.push(row);
         }
     }
-    let page = report::render(flags, &machine, &systems, &rows);
-    print(&page);
-    fs::write(path, page).map_err(unwritable())?;
-    note(&format!("wrote {}", path.display()));
+    output::publish(path, &report::render(&machine, &systems, &rows))?;
     let missed = rows.iter().filter(|row| !row.misses().is_empty());
     let missed: Vec<_> = missed.map(|row| row.scenario.load.name()).collect();
     ensure(missed.is_empty(), || {

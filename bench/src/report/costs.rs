@@ -3,7 +3,11 @@
 //! Targets are judged on the sum of all rounds. A median would drop the rounds into which
 //! rare background work fell, and that work is part of the cost.
 
-use crate::{compare::statistics::Spread, machine::Machine};
+use super::facts::preamble;
+use crate::{
+    compare::{statistics::Spread, system::System},
+    machine::Machine,
+};
 
 /// Title of each row, and the most CPU that it may add, in percent.
 const ROWS: [(&str, Option<f64>); 6] = [
@@ -41,27 +45,24 @@ impl Cost {
 }
 
 /// The whole page. `idle_share` is the part of a processor that an idle cluster used.
-pub(crate) fn render(machine: &Machine, idle_share: f64, rounds: &[Round]) -> String {
+pub(crate) fn render(
+    machine: &Machine,
+    quoin: &System,
+    idle_share: f64,
+    rounds: &[Round],
+) -> String {
     let errors_count: u64 = rounds.iter().map(|round| round.errors_count).sum();
-    let (processor, memory, kernel) = (&machine.processor, &machine.memory, &machine.kernel);
-    let mut page = format!(
-        "# Costs of features\n\n\
-         ```\ncargo run --release -p quoin-bench -- costs --rounds {}\n```\n\n\
-         | | |\n| --- | --- |\n\
-         | machine | {processor}, {memory}, kernel {kernel} |\n\
-         | load average before | {} |\n\
-         | sources | {} |\n\
-         | CPU of an idle cluster | {:.1} % of a processor |\n\
-         | failed calls | {errors_count} |\n\n\
-         Server CPU per call, of three members together. In parentheses are the least and the \
-         greatest round.\nThe method is in [README.md](README.md#costs).\n\n\
-         | feature, call | with default flags, us | added, us | added, % | target, % | |\n\
-         | --- | ---: | ---: | ---: | ---: | --- |\n",
-        rounds.len(),
-        machine.load,
-        machine.commit,
-        100.0 * idle_share,
-    );
+    let idle = format!("{:.1} % of a processor", 100.0 * idle_share);
+    let errors = errors_count.to_string();
+    let facts = [
+        ("CPU of an idle cluster", &*idle),
+        ("failed calls", &*errors),
+    ];
+    let mut page = preamble("Costs of features", "costs", machine, [quoin], &facts);
+    page += "Server CPU per call, of three members together. In parentheses are the least and the \
+             greatest round.\n\n\
+             | feature, call | with default flags, us | added, us | added, % | target, % | |\n\
+             | --- | ---: | ---: | ---: | ---: | --- |\n";
     for (position, (title, percent_max)) in ROWS.into_iter().enumerate() {
         let costs: Vec<Cost> = rounds.iter().map(|round| round.costs[position]).collect();
         page.extend(row(title, percent_max, &costs));

@@ -1,10 +1,12 @@
 //! A table of figures and their targets, as Markdown: the page of `archive` and of `move`.
 
-use std::{fmt::Debug, fs, path::Path};
+use std::{fmt::Debug, path::Path};
 
-use super::text::number;
-use crate::progress::{note, print};
-use crate::{Error, Result, error::ensure, machine::Machine};
+use super::{
+    output,
+    text::{number, value},
+};
+use crate::{Result, compare::statistics::Spread, error::ensure};
 
 /// The bound on a row's result.
 #[derive(Clone, Copy, Debug)]
@@ -21,9 +23,9 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// An empty table below the [`preamble`].
-    pub(crate) fn new(title: &str, command: &str, machine: &Machine, fact: (&str, &str)) -> Self {
-        let text = preamble(title, command, machine, fact)
+    /// An empty table below `preamble`.
+    pub(crate) fn new(preamble: String) -> Self {
+        let text = preamble
             + "| figure | measured | result | target | |\n| --- | --- | ---: | ---: | --- |\n";
         let failures = Vec::new();
         Self { text, failures }
@@ -34,7 +36,7 @@ impl Page {
         match rows {
             Ok(rows) => self.text.extend(rows),
             Err(error) => {
-                self.text += &format!("| {part:?} | | | | **FAILED** |\n");
+                self.text += &format!("| {part:?} | | **FAILED** | | |\n");
                 self.failures.push(format!("{part:?}: {error}"));
             }
         }
@@ -42,57 +44,50 @@ impl Page {
 
     /// Prints and writes the page, and then fails if a part has.
     pub(crate) fn write(self, path: &Path) -> Result<()> {
-        print(&self.text);
-        fs::write(path, self.text).map_err(Error::io(path.display().to_string()))?;
-        note(&format!("wrote {}", path.display()));
+        output::publish(path, &self.text)?;
         ensure(self.failures.is_empty(), || self.failures.join("\n"))
     }
 }
 
-/// The top of a page. The first word of `command` names the section of the method. `fact` follows
-/// the machine's.
-pub(crate) fn preamble(
-    title: &str,
-    command: &str,
-    machine: &Machine,
-    fact: (&str, &str),
-) -> String {
-    let Machine {
-        processor,
-        memory,
-        kernel,
-        load,
-        sync,
-        commit,
-    } = machine;
-    let ((name, value), section) = (fact, command.split(' ').next().unwrap_or_default());
-    format!(
-        "# {title}\n\n\
-         ```\ncargo run --release -p quoin-bench -- {command}\n```\n\n\
-         | | |\n| --- | --- |\n\
-         | machine | {processor}, {memory}, kernel {kernel} |\n\
-         | 4 KiB write with fdatasync | {sync} |\n\
-         | load average before | {load} |\n\
-         | sources | {commit} |\n\
-         | {name} | {value} |\n\n\
-         The method is in [README.md](README.md#{section}).\n\n"
-    )
-}
-
 /// One line of the table. `measured` has the figures from which `result` follows.
 pub(crate) fn row(title: &str, measured: &str, result: f64, target: Target) -> String {
+    line(title, measured, &number(result), result, target)
+}
+
+/// The same for a result with a range over the rounds. Its median is judged.
+pub(crate) fn ranged(
+    title: &str,
+    measured: &str,
+    result: Option<Spread>,
+    target: Target,
+) -> String {
+    let median = result.map_or(f64::NAN, |it| it.median);
+    line(title, measured, &value(result), median, target)
+}
+
+fn line(title: &str, measured: &str, shown: &str, result: f64, target: Target) -> String {
     let verdict = |is_met| if is_met { "met" } else { "**MISSED**" };
     let judged = match target {
         Target::None => "- |".to_owned(),
         Target::AtMost(most) => format!("<= {most} | {}", verdict(result <= most)),
         Target::AtLeast(least) => format!(">= {least} | {}", verdict(result >= least)),
     };
-    format!("| {title} | {measured} | {} | {judged} |\n", number(result))
+    format!("| {title} | {measured} | {shown} | {judged} |\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_keeps_ranges_and_failures() {
+        let mut page = Page::new(String::new());
+        let row = ranged("a", "b", Spread::of(&[1.0, 3.0]), Target::AtMost(1.0));
+        page.add(1, Ok(vec![row]));
+        page.add(2, Err(crate::Error::Check(String::new())));
+        let file = output::without_targets(&page.text);
+        assert!(file.ends_with("| a | b | 2.00 (1.00-3.00) |\n| 2 | | **FAILED** |\n"));
+    }
 
     #[test]
     fn a_result_beyond_its_bound_or_without_a_value_misses() {

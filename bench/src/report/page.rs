@@ -7,7 +7,7 @@ use crate::{
     report::{LATENCIES, facts, growth, starts, sweep, verdicts, works},
 };
 
-/// The page as Markdown.
+/// The page as Markdown, with the targets that its file leaves out.
 #[must_use]
 pub fn render(session: &Session) -> String {
     let mut page = String::new();
@@ -18,10 +18,30 @@ pub fn render(session: &Session) -> String {
 
 fn write_page(page: &mut String, session: &Session) -> Result {
     let [other, _] = &session.systems;
-    writeln!(page, "# Quoin beside {}\n", other.name)?;
-    facts::write(page, session)?;
-    verdicts::write(page, session)?;
-    works::write_summary(page, session)?;
+    let title = format!("Quoin beside {}", other.name);
+    let (systems, fact) = (
+        session.systems.iter().rev(),
+        ("load average after", session.load_after.as_str()),
+    );
+    *page += &facts::preamble(&title, "compare", &session.machine, systems, &[fact]);
+    if session.flags.quick {
+        *page += "A quick run shows that everything runs. Its figures are not to be trusted.\n\n";
+    }
+    writeln!(
+        page,
+        "Ratios are Quoin over {}, paired by round. Below 1 Quoin is lower, which is better for \
+         all but rates.\nFigures are medians; in parentheses are the least and the greatest \
+         round.\n",
+        other.name
+    )?;
+    if session.flags.details {
+        for work in session.works().filter(|work| !work.is_step()) {
+            works::write(page, session, work)?;
+        }
+    } else {
+        works::write_summary(page, session)?;
+        works::write_others(page, session)?;
+    }
     works::write_failures(page, session)?;
     sweep::write(page, session)?;
     growth::write(page, session)?;
@@ -32,14 +52,7 @@ fn write_page(page: &mut String, session: &Session) -> Result {
             "## Latency\n\n![Latency by percentile]({LATENCIES})\n"
         )?;
     }
-    // Without etcd there are no targets, which hold some figures that the summary lacks.
-    if !session.flags.details && session.flags.baseline.is_none() {
-        return Ok(());
-    }
-    for work in session.works().filter(|work| !work.is_step()) {
-        works::write(page, session, work)?;
-    }
-    Ok(())
+    verdicts::write(page, session)
 }
 
 #[cfg(test)]
@@ -58,14 +71,15 @@ mod tests {
         },
         machine::Machine,
         ready::Start,
-        report::plots,
+        report::{output::without_targets, plots},
     };
 
     fn system(name: &'static str) -> System {
         System {
             name,
-            version: format!("{name} 1"),
+            version: "1".to_owned(),
             binary: name.into(),
+            is_built_here: true,
         }
     }
 
@@ -73,6 +87,8 @@ mod tests {
     fn round(stage: &Stage, millis: u64) -> Round {
         let samples = stage.works.iter().map(|work| {
             let mut sample = sample(Duration::from_millis(millis), 3);
+            sample.set(Metric::Failover, Some(millis as f64));
+            sample.set(Metric::ResidentLeader, Some(millis as f64));
             sample.set(Metric::Restart, Some(millis as f64));
             sample.set(Metric::ColdCost, Some(millis as f64));
             sample.set(Metric::Join, Some(2.0 * millis as f64));
@@ -112,35 +128,47 @@ mod tests {
     }
 
     #[test]
-    fn a_page_holds_every_target_against_what_was_measured() {
-        let mut detailed = session(|plan| plan);
-        assert!(render(&detailed).lines().count() < 140);
-        detailed.flags.details = true;
-        let page = render(&detailed);
-        let row = |start: &str| {
-            let mut lines = page.lines();
-            let found = lines.find(|line| line.starts_with(start));
-            found.unwrap_or_default().to_owned()
-        };
-        let p99 = row("| put, 3 nodes, 1000 clients | latency p99, ms |");
-        assert!(
-            p99.ends_with("| 10.0 | 1.00 | <= 0.25 | 0.100 | met |"),
-            "{p99}"
+    fn only_the_terminal_has_verdicts() {
+        let page = render(&session(|plan| plan));
+        for row in [
+            "| <= 0.25 | put, 3 nodes, 1000 clients | latency p99, ms | 0.100 | met |",
+            "| throughput, per second | 1.000 | **MISSED** |",
+            "| own: 1.00 | met |",
+        ] {
+            assert!(page.contains(row), "{page}");
+        }
+        let file = without_targets(&page);
+        for word in ["target", "| met", "MISSED", "<="] {
+            assert!(!file.contains(word), "{file}");
+        }
+    }
+
+    #[test]
+    fn a_figure_stands_once_with_its_range() {
+        let mut session = session(|plan| plan);
+        for (rounds, millis) in session.rounds.iter_mut().zip([10, 3]) {
+            rounds.push(session.stages.iter().map(|it| round(it, millis)).collect());
+        }
+        assert!(render(&session).contains("| 10.0 / 2.00, **0.20** (0.10-0.30) |"));
+        for details in [false, true] {
+            session.flags.details = details;
+            let file = without_targets(&render(&session));
+            assert_eq!(file.matches("put, 1 node, 1000 clients").count(), 1);
+            assert!(file.contains("until ready, ms | 10.0 | 2.00 (1.00-3.00) | 0.20 (0.10-0.30)"));
+        }
+    }
+
+    #[test]
+    fn the_page_links_two_plots_and_the_headline_has_five_figures() {
+        let session = session(|plan| plan);
+        let (page, mut plots) = (render(&session), plots(&session));
+        let (name, headline) = plots.pop().unwrap();
+        assert_eq!(
+            (name, headline.matches("is better").count()),
+            ("headline.svg", 5)
         );
-        let throughput = row("| put, 3 nodes, 1000 clients | throughput, per second |");
-        assert!(
-            throughput.ends_with("| 1.000 | **MISSED** |"),
-            "{throughput}"
-        );
-        assert!(row("| 10000 |").contains("| 10.0 | 1.00 |"));
-        assert!(row("| cold range").ends_with("| <= 3 | own: 1.00 | met |"));
-        assert!(row("| restart of a member").contains("| 10.0 |"));
-        assert!(row("| join of a new member").contains("| 20.0 |"));
-        let names: Vec<_> = plots(&session(|plan| plan))
-            .into_iter()
-            .map(|(name, _)| name)
-            .collect();
-        assert!(names.iter().all(|name| page.contains(name)) && names.len() == 2);
+        assert!(headline.contains(">Quoin 1<") && headline.contains(">10.0 MiB<"));
+        assert!(plots.iter().all(|(name, _)| page.contains(name)) && plots.len() == 2);
     }
 
     #[test]
@@ -151,14 +179,14 @@ mod tests {
         session.flags.skip = vec!["secure-token".to_owned()];
         assert_eq!(render(&session).matches("| <= 0.3 |").count(), 2);
         session.flags.baseline = Some("old".into());
-        assert!(!render(&session).contains("## Targets"));
+        assert!(!render(&session).contains("| target"));
     }
 
     #[test]
     fn growth_is_held_against_its_own_beginning() {
         let mut session = session(|_| Vec::new());
         session.flags.growth = Some(10);
-        assert!(render(&session).contains("| >= 0.8 | - | not measured |"));
+        assert!(render(&session).contains("own | throughput | - | not measured |"));
         let sample = sample(Duration::from_millis(1), 1);
         session.growth = Some(Growth {
             keys_count: 7,
@@ -173,7 +201,7 @@ mod tests {
             join: None,
         });
         let page = render(&session);
-        assert!(page.contains("| >= 0.8 | 1.000 | met |"));
+        assert!(page.contains("own | throughput | 1.000 | met |"));
         assert!(page.contains("2.0 GB") && page.contains("100 bytes for each key"));
         assert!(page.contains("answers: 3.00 s") && page.contains("after -."));
     }
@@ -182,8 +210,8 @@ mod tests {
     fn a_part_of_the_plan_leaves_the_rest_unmeasured() {
         let session = session(|plan| plan.into_iter().take(1).collect());
         let page = render(&session);
-        assert!(page.contains("| >= 2.5 | - | not measured |"));
+        assert!(page.contains("per second | - | not measured |"));
         assert!(!page.contains("Offered load"));
-        assert_eq!(plots(&session).len(), 1);
+        assert!(plots(&session).iter().all(|(name, _)| *name != "load.svg"));
     }
 }

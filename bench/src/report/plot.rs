@@ -28,7 +28,7 @@ pub(super) fn render(session: &Session) -> Option<String> {
     if works.is_empty() {
         return None;
     }
-    let mut svg = svg::open(session, works.len());
+    let mut svg = svg::open(&session.labels(), works.len());
     for (position, work) in works.into_iter().enumerate() {
         let series = Series::of(session, work);
         let curves = [series.latencies(0), series.latencies(1)];

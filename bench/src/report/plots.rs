@@ -2,7 +2,7 @@
 
 use crate::{
     compare::session::Session,
-    report::{LATENCIES, SWEEP, plot, sweep_plot},
+    report::{HEADLINE, LATENCIES, SWEEP, headline, plot, sweep_plot},
 };
 
 /// Every plot that there is something to show in, with its file's name.
@@ -11,6 +11,7 @@ pub fn plots(session: &Session) -> Vec<(&'static str, String)> {
     let plots = [
         (LATENCIES, plot::render(session)),
         (SWEEP, sweep_plot::render(session)),
+        (HEADLINE, headline::render(session)),
     ];
     let present = plots
         .into_iter()

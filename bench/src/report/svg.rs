@@ -2,8 +2,6 @@
 
 use std::fmt::{Result, Write};
 
-use crate::compare::session::Session;
-
 /// Panels beside each other.
 pub(super) const COLUMNS_COUNT: usize = 2;
 
@@ -14,23 +12,27 @@ pub(super) const PANEL: (f64, f64) = (440.0, 260.0);
 const MARGIN: (f64, f64, f64, f64) = (62.0, 34.0, 14.0, 36.0);
 
 /// Height of the legend above the panels.
-const LEGEND: f64 = 30.0;
+pub(super) const LEGEND: f64 = 30.0;
 
 /// Colours of the systems, told apart by colour-blind readers too.
 pub(super) const COLOURS: [&str; 2] = ["#d55e00", "#0072b2"];
 
 /// A page with room for `panels_count` panels, with a legend; to be closed.
-pub(super) fn open(session: &Session, panels_count: usize) -> String {
+pub(super) fn open(names: &[String; 2], panels_count: usize) -> String {
     let rows = panels_count.div_ceil(COLUMNS_COUNT);
+    page(names, PANEL.1 * rows as f64 + LEGEND)
+}
+
+/// A page with a legend; to be closed. Its own background keeps it readable in a dark theme.
+pub(super) fn page(names: &[String; 2], height: f64) -> String {
     let width = PANEL.0 * COLUMNS_COUNT as f64;
-    let height = PANEL.1 * rows as f64 + LEGEND;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
          viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"11\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
     );
     // Writing to a String cannot fail.
-    let _written = legend(&mut svg, session);
+    let _written = legend(&mut svg, names);
     svg
 }
 
@@ -40,18 +42,19 @@ pub(super) fn close(mut svg: String) -> String {
     svg
 }
 
-fn legend(svg: &mut String, session: &Session) -> Result {
+fn legend(svg: &mut String, names: &[String; 2]) -> Result {
     let mut left = MARGIN.0;
-    for (system, colour) in session.systems.iter().zip(COLOURS) {
+    for (name, colour) in names.iter().zip(COLOURS).filter(|(it, _)| !it.is_empty()) {
         writeln!(
             svg,
             "<line x1=\"{left}\" y1=\"18\" x2=\"{}\" y2=\"18\" stroke=\"{colour}\" \
              stroke-width=\"3\"/>\n<text x=\"{}\" y=\"22\">{}</text>",
             left + 24.0,
             left + 30.0,
-            escape(&system.version),
+            escape(name),
         )?;
-        left += PANEL.0 / 2.0;
+        // No letter is wider than the font's size.
+        left += 40.0 + 11.0 * name.len() as f64;
     }
     Ok(())
 }
@@ -151,7 +154,7 @@ impl Area {
     }
 }
 
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;");
     text.replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -166,6 +169,11 @@ mod tests {
         assert!(area.x(0.0) > PANEL.0 && area.x(2.0) <= 2.0 * PANEL.0);
         assert!(area.y(1.0) < area.y(0.0));
         assert!(area.y(0.0) <= 2.0 * PANEL.1 + LEGEND);
+    }
+
+    #[test]
+    fn a_long_name_moves_the_next_entry_of_the_legend() {
+        assert!(open(&["e".repeat(40), "q".to_owned()], 1).contains("<line x1=\"542\""));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use crate::{
     compare::{metric::Metric, session::Session, work::Work},
-    report::{SWEEP, series::Series, text::median},
+    report::{SWEEP, series::Series, text::value},
 };
 
 /// Figures of each step, in the order of the columns.
@@ -43,7 +43,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
         let series = Series::of(session, step);
         write!(page, "| {} |", step.rate.unwrap_or_default())?;
         for (metric, _) in COLUMNS {
-            let of = |which| median(series.spread(which, metric));
+            let of = |which| value(series.spread(which, metric));
             write!(page, " {} | {} |", of(0), of(1))?;
         }
         writeln!(page)?;

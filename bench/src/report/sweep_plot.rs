@@ -29,7 +29,7 @@ pub(super) fn render(session: &Session) -> Option<String> {
     let offered = steps.iter().filter_map(|step| step.rate);
     let most = offered.reduce(f64::max)?;
     let curves = |metric| [0, 1].map(|which| curve(session, &steps, which, metric));
-    let mut svg = svg::open(session, PANELS_COUNT);
+    let mut svg = svg::open(&session.labels(), PANELS_COUNT);
     // Writing to a String cannot fail.
     let _written = throughput(&mut svg, most, &curves(Metric::Throughput));
     let _written = latency(&mut svg, most, &curves(Metric::P99));

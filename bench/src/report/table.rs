@@ -3,9 +3,9 @@
 use std::fmt;
 
 use crate::{
-    compare::system::System,
+    compare::{statistics::Spread, system::System},
     progress::note,
-    report::text::{NOTHING, number},
+    report::text::{self, NOTHING, number},
 };
 
 /// Rows in the order in which they were first recorded.
@@ -16,6 +16,8 @@ pub(crate) struct Table(Vec<Row>);
 #[derive(Clone, Copy)]
 pub(crate) enum Figure {
     Measured(f64),
+    /// Measured in several rounds, whose median counts.
+    Rounds(Spread),
     /// The step was stopped after this many seconds.
     Unfinished(f64),
     Failed,
@@ -61,7 +63,7 @@ impl Table {
 impl Row {
     fn ratio(&self) -> Option<String> {
         use Figure::{Measured, Unfinished};
-        let (sign, quoin, etcd) = match (self.quoin?, self.etcd?) {
+        let (sign, quoin, etcd) = match (self.quoin?.median(), self.etcd?.median()) {
             (Measured(quoin), Measured(etcd)) if etcd > 0.0 => ("", quoin, etcd),
             (Measured(quoin), Unfinished(etcd)) => ("< ", quoin, etcd),
             (Unfinished(quoin), Measured(etcd)) => ("> ", quoin, etcd),
@@ -86,11 +88,25 @@ impl Row {
     }
 }
 
+impl From<f64> for Figure {
+    fn from(value: f64) -> Self {
+        Self::Measured(value)
+    }
+}
+
 impl Figure {
+    fn median(self) -> Self {
+        match self {
+            Self::Rounds(spread) => Self::Measured(spread.median),
+            other => other,
+        }
+    }
+
     /// The interval that holds the true value.
     fn bounds(self) -> (f64, f64) {
         match self {
             Self::Measured(value) => (value, value),
+            Self::Rounds(spread) => (spread.median, spread.median),
             Self::Unfinished(seconds) => (seconds, f64::INFINITY),
             Self::Failed => (0.0, f64::INFINITY),
         }
@@ -101,6 +117,7 @@ impl fmt::Display for Figure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Measured(value) => out.write_str(&number(*value)),
+            Self::Rounds(spread) => out.write_str(&text::value(Some(*spread))),
             Self::Unfinished(seconds) => write!(out, "not done in {seconds} s"),
             Self::Failed => out.write_str("**FAILED**"),
         }
@@ -138,6 +155,18 @@ mod tests {
         Figure::{Failed, Measured, Unfinished},
         *,
     };
+
+    #[test]
+    fn rounds_show_their_range_and_count_by_their_median() {
+        let table = Table(vec![Row {
+            title: String::new(),
+            target: Target::OfEtcd(0.5),
+            quoin: Spread::of(&[1.0, 3.0]).map(Figure::Rounds),
+            etcd: Some(Measured(4.0)),
+        }]);
+        let expected = "| 2.00 (1.00-3.00) | 4.00 | 0.500 | ratio <= 0.5 | met |";
+        assert!(table.to_string().contains(expected), "{table}");
+    }
 
     #[test]
     fn an_unfinished_step_decides_only_what_its_limit_implies() {

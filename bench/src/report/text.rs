@@ -6,7 +6,7 @@ use crate::compare::statistics::Spread;
 pub(crate) const NOTHING: &str = "-";
 
 /// A median with its spread.
-pub(super) fn value(spread: Option<Spread>) -> String {
+pub(crate) fn value(spread: Option<Spread>) -> String {
     spread.map_or_else(
         || NOTHING.to_owned(),
         |spread| {
@@ -54,6 +54,16 @@ pub(crate) fn number(value: f64) -> String {
         medium if medium >= 10.0 => format!("{value:.1}"),
         _ => format!("{value:.2}"),
     }
+}
+
+/// The same, with commas between the thousands of a positive number.
+pub(crate) fn with_commas(value: f64) -> String {
+    let mut text = number(value);
+    let digits_count = text.find('.').unwrap_or(text.len());
+    for position in (1..digits_count).rev().skip(2).step_by(3) {
+        text.insert(position, ',');
+    }
+    text
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The targets and what became of them.
+//! The targets and what became of them, which only the terminal shows.
 
 use std::fmt::{Result, Write};
 
@@ -10,7 +10,7 @@ use crate::{
     },
     report::{
         series::Series,
-        text::{judged, median, value},
+        text::{judged, value},
     },
 };
 
@@ -28,27 +28,18 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     if targets.is_empty() || session.flags.baseline.is_some() {
         return Ok(());
     }
-    writeln!(page, "## Targets\n")?;
-    writeln!(
-        page,
-        "A target is a ratio to etcd, or Quoin's own figure where it says so. The median decides.\n"
-    )?;
-    writeln!(
-        page,
-        "| workload | figure | etcd | Quoin | target | measured | |"
-    )?;
-    writeln!(page, "| --- | --- | ---: | ---: | ---: | ---: | --- |")?;
+    writeln!(page, "| target | workload | figure | measured | |")?;
+    writeln!(page, "| ---: | --- | --- | ---: | --- |")?;
     for target in targets {
         let (work, figure) = names(session, &target);
         let measured = measured(session, &target);
-        let [etcd, quoin] = [0, 1].map(|which| median(figure_of(session, &target, which)));
         let shown = match target.evidence {
             Evidence::Own { .. } => format!("own: {}", value(measured)),
             _ => judged(measured),
         };
         writeln!(
             page,
-            "| {work} | {figure} | {etcd} | {quoin} | {} | {shown} | {} |",
+            "| {} | {work} | {figure} | {shown} | {} |",
             bound(target.bound),
             verdict(target.judge(measured)),
         )?;
@@ -72,18 +63,10 @@ fn measured(session: &Session, target: &Target) -> Option<Spread> {
             let work = session.planned(work)?;
             Series::of(session, work).ratio(metric)
         }
-        Evidence::Own { .. } => figure_of(session, target, 1),
-        Evidence::Growth { metric } => session.growth.as_ref()?.ratio(metric),
-    }
-}
-
-/// The target's figure on one system, in its own unit.
-fn figure_of(session: &Session, target: &Target, which: usize) -> Option<Spread> {
-    match target.evidence {
-        Evidence::Ratio { work, metric } | Evidence::Own { work, metric } => {
-            Series::of(session, session.planned(work)?).spread(which, metric)
+        Evidence::Own { work, metric } => {
+            Series::of(session, session.planned(work)?).spread(1, metric)
         }
-        Evidence::Growth { .. } => None,
+        Evidence::Growth { metric } => session.growth.as_ref()?.ratio(metric),
     }
 }
 

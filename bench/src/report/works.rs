@@ -3,7 +3,7 @@
 use std::fmt::{Result, Write};
 
 use crate::{
-    compare::{metric::Metric, session::Session, work::Work},
+    compare::{metric::Metric, session::Session, statistics::Spread, work::Work},
     report::{
         series::Series,
         text::{NOTHING, median, ratio, value},
@@ -18,6 +18,17 @@ const SUMMARY: [(Metric, &str); 6] = [
     (Metric::CpuAll, "CPU/op, us"),
     (Metric::ResidentLeader, "leader, MiB"),
     (Metric::Device, "written/op, bytes"),
+];
+
+/// Figures of single works, for which the summary has no column.
+const OTHERS: [(&str, Metric); 7] = [
+    ("range-10000", Metric::ResidentPeak),
+    ("failover-kill", Metric::Failover),
+    ("failover-silent", Metric::Failover),
+    ("expiry", Metric::Expiry),
+    ("cold", Metric::ColdCost),
+    ("loaded", Metric::Restart),
+    ("loaded", Metric::Join),
 ];
 
 /// Writes the main figures of every work in one table.
@@ -41,7 +52,13 @@ pub(super) fn write_summary(page: &mut String, session: &Session) -> Result {
         for (metric, _) in SUMMARY {
             let [other, quoin] = [0, 1].map(|which| median(series.spread(which, metric)));
             match series.ratio(metric) {
-                Some(ratio) => write!(page, " {other} / {quoin}, **{:.2}** |", ratio.median)?,
+                Some(Spread { median, min, max }) => {
+                    write!(page, " {other} / {quoin}, **{median:.2}**")?;
+                    if min < max {
+                        write!(page, " ({min:.2}-{max:.2})")?;
+                    }
+                    write!(page, " |")?;
+                }
                 None if other == quoin => write!(page, " {NOTHING} |")?,
                 None => write!(page, " {other} / {quoin} |")?,
             }
@@ -49,6 +66,30 @@ pub(super) fn write_summary(page: &mut String, session: &Session) -> Result {
         writeln!(page)?;
     }
     writeln!(page)
+}
+
+/// Writes the figures that the summary lacks.
+pub(super) fn write_others(page: &mut String, session: &Session) -> Result {
+    let rows = String::from_iter(OTHERS.into_iter().filter_map(|(name, metric)| {
+        let work = session.works().find(|work| work.name == name)?;
+        let series = Series::of(session, work);
+        let [other, quoin] = [0, 1].map(|which| value(series.spread(which, metric)));
+        let (work, figure, ratio) = (&work.title, metric.title(), ratio(series.ratio(metric)));
+        Some(format!(
+            "| {work} | {figure} | {other} | {quoin} | {ratio} |\n"
+        ))
+    }));
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let [other, _] = &session.systems;
+    writeln!(page, "## Failover, restart and other figures\n")?;
+    writeln!(
+        page,
+        "| workload | figure | {} | Quoin | ratio |",
+        other.name
+    )?;
+    writeln!(page, "| --- | --- | ---: | ---: | ---: |\n{rows}")
 }
 
 /// Writes every figure of one work.
