@@ -171,7 +171,7 @@ fn a_truncated_file_never_opens_without_its_entries() {
 fn a_closed_log_never_opens_with_a_zeroed_end() {
     let (_, files) = closed_log();
     for (file, (path, content)) in files.iter().enumerate() {
-        for offset in (HEADER_BYTES..content.len()).step_by(72) {
+        for offset in (512..content.len()).step_by(72) {
             let mut damaged = files.clone();
             damaged[file].1[offset..].fill(0);
             assert_whole_or_refused(&damaged, &format!("{path:?} at {offset}"));

@@ -10,8 +10,8 @@ use crate::checksum;
 use crate::error::Error;
 use crate::layout::{put, u32_at, u64_at};
 
-/// In the header page, but not in the sector of the header's fields.
-const OFFSET: u64 = 512;
+/// In the sector of the header's fields, so that a disk cannot lose it and keep those.
+const OFFSET: u64 = 48;
 const CHECKSUM_AT: usize = 24;
 const BYTES: usize = 28;
 
