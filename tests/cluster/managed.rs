@@ -30,7 +30,7 @@ pub(crate) async fn wait_logged(cluster: &Cluster, text: &str) {
         .unwrap();
 }
 
-async fn wait_archived(cluster: &Cluster, revision: i64) {
+pub(crate) async fn wait_archived(cluster: &Cluster, revision: i64) {
     let port = cluster.member(0).unwrap().client_port;
     let archived = wait::until("the archive", wait::DEADLINE, async || {
         let reached = http::metric(port, "quoin_archive_revision").await;
@@ -210,7 +210,7 @@ async fn empty_members_wait_while_any_disk_is_left_and_then_restore_the_archive(
     let nowhere = format!("--restore-from=file://{}/none", archive.path().display());
     let follow = format!("--follow={}", cluster.url(0));
     let refused: [(&[&str], _); 3] = [
-        (&[&url], "cannot found the cluster from the archive"),
+        (&[&url], "cannot bootstrap the cluster from the archive"),
         (
             &[&url, &follow],
             "unknown whether the followed cluster is newer",

@@ -117,6 +117,24 @@ impl Timeline {
         document::write(self.storage(), &self.document("followed"), &followed)
     }
 
+    /// Whether the cluster had left its writes to a standby when it last reported its phase.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn is_superseded(&self) -> Result<bool, Error> {
+        let epoch: Option<u64> = document::read(self.storage(), &self.document("superseded"))?;
+        // An earlier release reports a reopening too, and does not know this object.
+        Ok(epoch.is_some() && epoch >= self.followed()?.map(|it| it.epoch))
+    }
+
+    /// Records that, for as long as the phase with this [`Followed::epoch`] lasts.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_superseded(&self, epoch: u64) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("superseded"), &epoch)
+    }
+
     /// The lineage of the leader that wrote the objects of `epoch`.
     ///
     /// # Errors
@@ -184,5 +202,31 @@ impl Timeline {
 
     fn document(&self, stem: &str) -> String {
         format!("{}/{stem}.json", self.id())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::storage::Memory;
+
+    #[test]
+    fn a_recorded_timeline_is_superseded_until_it_reports_a_later_phase() {
+        let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
+        assert!(!timeline.is_superseded().unwrap());
+        timeline.write_superseded(2).unwrap();
+        let written = document::read_bytes(timeline.storage(), &timeline.document("superseded"));
+        assert_eq!(
+            written.unwrap(),
+            include_bytes!("../testdata/superseded.json")
+        );
+        for epoch in 1..=3 {
+            timeline
+                .write_followed(Followed { until: None, epoch })
+                .unwrap();
+            assert_eq!(timeline.is_superseded().unwrap(), epoch <= 2);
+        }
     }
 }

@@ -79,8 +79,8 @@ pub enum Error {
     #[error("the fence did not hold: {0}")]
     Fence(&'static str),
     #[error(
-        "the source ignored the cut, and still takes the writes; see `quoinctl move status` \
-         there, and repeat the cut"
+        "the source ignored the cutover, and still takes the writes; see `quoinctl move status` \
+         there, and repeat the cutover"
     )]
     Ignored,
     #[error("etcd cannot take a replay now: {0}")]
@@ -103,7 +103,7 @@ pub enum Error {
     Superseded,
     #[error("ended by `quoinctl move {0}`")]
     EndedBy(&'static str),
-    #[error("another verb is under way; wait for it, or run `quoinctl move abort`")]
+    #[error("another command is running; wait for it, or run `quoinctl move abort`")]
     Busy,
     #[error("this cluster has no whole copy of its own source yet")]
     NoCopy,

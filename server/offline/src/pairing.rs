@@ -107,6 +107,12 @@ pub fn has_log_elsewhere(member: &Path, log: &Path) -> bool {
     member.join(LAST_START).exists() && !log.join(STARTS).exists()
 }
 
+/// Whether `log` is the directory that `member` has last run with, whatever is left in it. Blocks.
+pub fn is_own_directory(member: &Path, log: &Path) -> bool {
+    let ids = |path: &Path| ids_in(path).unwrap_or_default();
+    (ids(&member.join(LAST_START)).first()).is_some_and(|id| ids(&log.join(STARTS)).contains(id))
+}
+
 /// Records the start with the random `id`. An inner log gets it too, because it may be the copy
 /// that a move has left behind. The caller has locked the log, and found that it fits. Blocks.
 ///

@@ -265,6 +265,8 @@ impl Plan {
             stalls: self.peer_calls.stalls.clone(),
             replica: Arc::new(replica),
             serves_clients: Arc::new(true.into()),
+            is_outnumbered: Arc::default(),
+            requires_auth: config.extended().root_password_file.is_some(),
             closing: self.parts.hub.closed(),
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
             metrics: Arc::clone(&self.parts.metrics),

@@ -32,7 +32,7 @@ const FAMILIES: [Family; 6] = [
     ),
     (
         "quoin_move_lag_revisions",
-        "Revisions that this cluster lacks of its source, or etcd of it on the way back.",
+        "Revisions that this cluster lacks of its source, or etcd of it in a rollback window.",
         |status| status.lag_revisions as f64,
     ),
     (
@@ -52,7 +52,7 @@ const FAMILIES: [Family; 6] = [
     ),
     (
         "quoin_move_stray_revisions",
-        "Revisions that etcd made after the cut, and that this cluster does not have.",
+        "Revisions that etcd made after the cutover, and that this cluster does not have.",
         |status| status.stray_revisions as f64,
     ),
 ];

@@ -3,11 +3,12 @@
 use std::io::{self, Read};
 use std::{fs::File, path::Path, time::Duration};
 
-use quoin_base::backoff::Backoff;
+use quoin_base::{backoff::Backoff, config::ServerConfig};
 use quoin_proto::etcdserverpb as pb;
 use quoin_proto::server::etcdserverpb::auth_server::Auth;
 use tonic::{Code, Request, Status};
 
+use super::start_error::StartError;
 use crate::service::{AuthService, Context};
 
 const ROOT: &str = "root";
@@ -15,10 +16,21 @@ const ROOT: &str = "root";
 const PASSWORD_BYTES_MAX: usize = 72;
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
-/// The file's text without a final line break.
-pub(super) fn read_password(path: &Path) -> io::Result<String> {
+/// The file's text, if the flag is set.
+pub(super) fn password(config: &ServerConfig) -> Result<Option<String>, StartError> {
+    let Some(path) = &config.extended().root_password_file else {
+        return Ok(None);
+    };
+    let read = read_password(path, config.extended().is_root_password_verbatim);
+    read.map(Some).map_err(|source| StartError::RootPassword {
+        path: path.display().to_string(),
+        source,
+    })
+}
+
+fn read_password(path: &Path, is_verbatim: bool) -> io::Result<String> {
     let text = io::read_to_string(File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64))?;
-    let password = text.trim_end_matches(['\r', '\n']);
+    let password = text.trim_end_matches(|it| !is_verbatim && matches!(it, '\r' | '\n'));
     match password.len() {
         1..=PASSWORD_BYTES_MAX => Ok(password.to_owned()),
         _ => Err(io::Error::other(format!(
@@ -30,22 +42,18 @@ pub(super) fn read_password(path: &Path) -> io::Result<String> {
 /// Returns once authentication is on. While the users are those of a source, it leaves that to a
 /// task.
 pub(super) async fn enable(context: &Context, password: String) {
-    if has_own_users(context) {
+    if context.has_own_users() {
         return enable_now(context, &password).await;
     }
     let later = context.clone();
     context.tasks.spawn_until_stopped("root user", async move {
-        later.applied.wait_until(|| has_own_users(&later)).await;
+        later.applied.wait_until(|| later.has_own_users()).await;
         enable_now(&later, &password).await;
     });
 }
 
-fn has_own_users(context: &Context) -> bool {
-    context.closed_phase().is_none() && !context.moving.mark().has_way_back()
-}
-
 async fn enable_now(context: &Context, password: &str) {
-    let is_due = || has_own_users(context) && !context.auth.is_enforced();
+    let is_due = || context.has_own_users() && !context.auth.is_enforced();
     let mut retries = RETRIES;
     while is_due() {
         match try_enable(context, password).await {

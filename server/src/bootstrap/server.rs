@@ -141,14 +141,7 @@ pub fn start_embedded(
             let _ = create_directory(&config.data_directory, 0o700);
         }
         let anchors = quoin_base::volume::anchor(&config);
-        let root_password = (config.extended().root_password_file.as_deref())
-            .map(|path| {
-                root_user::read_password(path).map_err(|source| StartError::RootPassword {
-                    path: path.display().to_string(),
-                    source,
-                })
-            })
-            .transpose()?;
+        let root_password = root_user::password(&config)?;
         if is_managed {
             replacement::resume(&config).await?;
         }
@@ -288,6 +281,7 @@ async fn open_and_start(
         &mixed_up::members(&identity, &stores),
     );
     let core = plan.assemble(&config, &stores, &node, peers.clone(), source);
+    super::managed::rivals::spawn_check(&config, &core.context, peers.clone());
     super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone(), peers);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.context.tasks.spawn_until_stopped("file check", files);

@@ -136,7 +136,8 @@ pub(super) async fn open_identity(
     let path = log.display().to_string();
     pairing::check_mounted(&member, log).map_err(StartError::Pairing)?;
     if pairing::lacks_log(&member, log) {
-        if member.join(FILE_NAME).exists() {
+        let is_damage = config.extended().repairs_itself && pairing::is_own_directory(&member, log);
+        if member.join(FILE_NAME).exists() && !is_damage {
             // Running peers give a more exact reason.
             Identity::open(config, network).await?;
         }

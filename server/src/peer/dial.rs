@@ -167,9 +167,9 @@ impl FailureLog {
     }
 }
 
-const CLOSED_TEXT: &str = "the peer closed the connection after the handshake; it does so when \
-                           this member's certificate does not cover the address it dials from, \
-                           and its log then says so";
+const CLOSED_TEXT: &str = "the peer closed the connection after the handshake; it does so while \
+                           it is no member, or when this member's certificate does not cover the \
+                           address it dials from, and its log says which";
 const TIMEOUT_TEXT: &str = "the peer accepted the connection, but did not finish the handshake \
                             in time (see --election-timeout)";
 /// A peer that starts or stops also closes or ignores connections; that is not logged this long.

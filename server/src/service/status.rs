@@ -148,6 +148,10 @@ statuses! {
     election_no_leader = Unknown "election: no leader";
     /// Proclaim or Resign without the key that Campaign returned.
     leader_key_missing = Unknown "\"leader\" field must be provided";
+    /// A follower would serve anonymous clients against its flags.
+    source_lacks_auth = FailedPrecondition "quoin: --root-password-file requires authentication, \
+        but the source has none; enable it there, or drop the flag (the chart's auth.enabled) \
+        until the migration is finished";
     /// The health service knows the server as a whole only.
     unknown_service = NotFound "unknown service";
 }

@@ -4,12 +4,13 @@ use std::{fs, process::Command};
 
 use quoin_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
-use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving;
+use quoin_tests::cluster::{Cluster, Options, files_under};
+use quoin_tests::{moving, wait};
 
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
 };
+use crate::managed::{lose_disk, wait_logged};
 use crate::support::{get, put, put_request};
 
 /// Starts the standby with a failpoint, and kills its source once the standby has reached that.
@@ -198,4 +199,41 @@ async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
     assert!(refusal(&source).await.contains("taken over"));
     let calm = moving::wait_status(&standby, "no problem", |it| it.problem.is_empty());
     calm.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_source_that_has_left_its_writes_to_its_standby_does_not_restore_itself() {
+    tokio::join!(
+        supersede_and_lose(Verb::Promote),
+        supersede_and_lose(Verb::Cut)
+    );
+}
+
+async fn supersede_and_lose(verb: Verb) {
+    let archive = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", archive.path().display());
+    let flag = format!("--archive={url}");
+    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
+    let (mut source, mut standby) = pair(options, 1).await;
+    eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    if verb == Verb::Promote {
+        source.kill_all().unwrap();
+    }
+    force(&standby, verb).await;
+    if verb == Verb::Promote {
+        source.start_all().unwrap();
+    }
+    let record = wait::until("the record", wait::DEADLINE, async || {
+        let mut files = files_under(archive.path()).into_iter();
+        files
+            .find(|it| it.ends_with("superseded.json"))
+            .ok_or("none")
+    });
+    let record = record.await.unwrap();
+    standby.kill_all().unwrap();
+    lose_disk(&mut source, 0);
+    source.start_all().unwrap();
+    wait_logged(&source, "had left its writes to a standby").await;
+    fs::remove_file(record).unwrap();
+    source.wait_ready().await.unwrap();
 }

@@ -122,12 +122,16 @@ async fn a_cut_log_a_changed_id_and_a_damaged_keyring_count_as_damage() {
 }
 
 #[tokio::test]
-async fn a_missing_file_of_the_state_counts_as_damage() {
+async fn a_missing_file_in_the_right_directory_counts_as_damage() {
     let mut cluster = stopped(Options::new(3)).await;
-    let files = files_under(&path(&cluster, 0, "member"));
-    fs::remove_file(files.iter().find(|it| it.ends_with("state.redb")).unwrap()).unwrap();
     start(&mut cluster, &[0, 1, 2]).await;
-    assert_whole(&cluster, 0).await;
+    for (member, name) in ["state.redb", "0000000000000001.wal"].iter().enumerate() {
+        cluster.kill(member).unwrap();
+        let files = files_under(&path(&cluster, member, "member"));
+        fs::remove_file(files.iter().find(|it| it.ends_with(name)).unwrap()).unwrap();
+        start(&mut cluster, &[member]).await;
+        assert_whole(&cluster, member).await;
+    }
 }
 
 #[tokio::test]
@@ -141,6 +145,7 @@ async fn a_member_whose_log_has_lost_its_end_does_not_vote_without_the_flag_eith
     fs::write(file, &bytes[..last_frame]).unwrap();
     cluster.start_member(0).unwrap();
     wait_logged(&cluster, "the file was truncated").await;
+    wait_logged(&cluster, "quoinctl recover --plan").await;
     wait_ended(&mut cluster, 0).await;
 }
 

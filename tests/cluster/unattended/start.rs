@@ -3,11 +3,11 @@
 use std::fs;
 
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::wait;
+use quoin_tests::{http, wait};
 
 use super::ctl;
-use crate::managed::{lose_disk, start};
-use crate::support::{put, put_request};
+use crate::managed::{MANAGED, lose_disk, start};
+use crate::support::{get, put, put_request};
 
 #[tokio::test]
 async fn no_client_is_served_before_authentication_is_on_and_root_keeps_its_password() {
@@ -77,4 +77,90 @@ async fn a_series_of_snapshots_ends_with_its_history() {
         put(&cluster, 0, "k", "v").await;
     }
     assert_ne!(save(&cluster).await, first);
+}
+
+#[tokio::test]
+async fn a_follower_that_must_authenticate_serves_nobody_until_its_source_does() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "secret").unwrap();
+    let source = Cluster::start(Options::new(1)).await.unwrap();
+    put(&source, 0, "k", "v").await;
+    let flags = [
+        format!("--root-password-file={}", file.path().display()),
+        format!("--follow={}", source.url(0)),
+    ];
+    let mut cluster = Cluster::prepare(Options::new(1).flags(flags)).unwrap();
+    cluster.start_all().unwrap();
+    wait_readiness(&cluster, 0, "the source has none").await;
+    let refusal = ctl(&cluster, "get k --consistency=s").unwrap_err();
+    assert!(refusal.contains("the source has none"), "{refusal}");
+}
+
+async fn wait_readiness(cluster: &Cluster, member: usize, text: &str) {
+    let port = cluster.member(member).unwrap().client_port;
+    let answered = wait::until(text, wait::DEADLINE, async || {
+        let (_, body) = http::get(port, "/readyz?verbose").await.unwrap_or_default();
+        body.contains(text).then_some(()).ok_or(body)
+    });
+    answered.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_guarded_cluster_starts_only_from_its_own_archive() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = |name| format!("file://{}/{name}", folder.path().display());
+    let own = format!("--archive={}", url("own"));
+    let mut cluster = Cluster::prepare(Options::new(1).flags([MANAGED])).unwrap();
+    cluster.set_flags(0, &[&own]).unwrap();
+    start(&mut cluster, &[0]).await;
+    put(&cluster, 0, "k", "v").await;
+    crate::managed::wait_archived(&cluster, 2).await;
+    for source in [
+        MANAGED.to_owned(),
+        format!("--archive={}", url("empty")),
+        format!("--restore-from={}", url("own")),
+    ] {
+        lose_disk(&mut cluster, 0);
+        cluster
+            .set_flags(0, &["--forbid-empty-cluster", &source])
+            .unwrap();
+        cluster.start_all().unwrap();
+        let process = cluster.process(0).unwrap();
+        process
+            .wait_output("forbids a new cluster", wait::DEADLINE)
+            .await
+            .unwrap();
+    }
+    lose_disk(&mut cluster, 0);
+    cluster
+        .set_flags(0, &["--forbid-empty-cluster", &own])
+        .unwrap();
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "k").await.unwrap(), "v");
+}
+
+#[tokio::test]
+async fn a_lone_member_is_not_ready_beside_a_larger_cluster_on_its_hosts() {
+    let mut cluster = Cluster::start(Options::new(3).flags([MANAGED]))
+        .await
+        .unwrap();
+    cluster.kill_all().unwrap();
+    let member = cluster.member(0).unwrap();
+    let alone = format!(
+        "--initial-cluster={}=http://127.0.0.1:{}",
+        member.name, member.peer_port
+    );
+    fs::remove_dir_all(&member.data).unwrap();
+    cluster
+        .set_flags(0, &["--manage-membership=false", &alone])
+        .unwrap();
+    start(&mut cluster, &[0]).await;
+    cluster.kill(0).unwrap();
+    cluster.set_flags(0, &[MANAGED]).unwrap();
+    start(&mut cluster, &[1, 2]).await;
+    cluster.start_member(0).unwrap();
+    wait_readiness(&cluster, 0, "a larger cluster").await;
+    (1..3).for_each(|member| lose_disk(&mut cluster, member));
+    start(&mut cluster, &[1, 2]).await;
+    wait_readiness(&cluster, 0, "linearizable_read ok").await;
 }

@@ -1,4 +1,4 @@
-//! A live move from etcd, and standbys. etcd and Quoin before 0.6.0 answer `Unimplemented`.
+//! Online migration, and standbys. etcd and Quoin before 0.6.0 answer `Unimplemented`.
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 

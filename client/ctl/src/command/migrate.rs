@@ -23,7 +23,8 @@ pub(super) fn run(flags: Flags<'_>) -> Result<(), Failure> {
 
 const INSTEAD: &str = "\
     Next: to upgrade Quoin, start the new build on the same directory\n\
-    Next: to move from etcd, see 'quoinctl import --help', or start 'quoin --adopt-etcd-data'\n\
+    Next: to migrate from etcd online, start 'quoin --follow' and see 'quoinctl move --help'\n\
+    Next: to migrate offline, see 'quoinctl import --help', or start 'quoin --adopt-etcd-data'\n\
     Next: to move to etcd, run 'quoinctl export --to-etcd' and then 'etcdutl snapshot restore'\n\
     Next: to change the version of a directory of etcd, use etcd's own 'etcdutl migrate'";
 

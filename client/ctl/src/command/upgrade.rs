@@ -14,7 +14,8 @@ use crate::output::{self, Printer, plain};
 
 const QUESTION: &str = "No member can return to an older release afterwards. Finalize the upgrade?";
 
-const FINALIZED: &str = "The upgrade is finalized. No member can return to an older release.\n";
+const FINALIZED: &str =
+    "The upgrade is finalized. No member can return to a release with older formats.\n";
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     // Otherwise `--yes false` would finalize.

@@ -9,7 +9,7 @@ const URL: &str = "the URL of the members' --archive, or its directory";
 /// `archive`
 pub(crate) fn archive() -> Command {
     let only = || timeline().help("only this timeline");
-    group("archive", "The continuous backup").subcommands([
+    group("archive", "Continuous backup and point-in-time recovery").subcommands([
         // It takes the flags of the other two, so that a script can give all three the same.
         leaf("list", "The revisions and times that can be restored", URL).args([
             only(),
@@ -38,7 +38,10 @@ pub(crate) fn archive() -> Command {
         ))
         .args([
             key_file(OPENS_AND_SEALS),
-            switch("plain", "do not seal the file, so that etcdutl can read it"),
+            switch(
+                "plain",
+                "do not encrypt the file, so that etcdutl can read it",
+            ),
         ]),
     ])
 }

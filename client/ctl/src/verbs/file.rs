@@ -9,11 +9,11 @@ use super::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, lock_timeout, 
 /// `snapshot`
 pub(crate) fn snapshot() -> Command {
     // etcdctl has no `status`, so `s` is a prefix of this verb alone there.
-    group("snapshot", "Copies of a store in a file")
+    group("snapshot", "Save, check and restore snapshots")
         .alias("s")
         .subcommands([
             leaf("save", "Save the state of a member to a file", "file")
-                .arg(key_file("seal the file with this key"))
+                .arg(key_file("encrypt the file with this key"))
                 .arg(
                     value(
                         "series-file",
@@ -22,7 +22,12 @@ pub(crate) fn snapshot() -> Command {
                     )
                     .env("ETCDCTL_SERIES_FILE"),
                 ),
-            leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
+            leaf(
+                "status",
+                "Check a snapshot file, and show its revision and size",
+                "file",
+            )
+            .args([lock_timeout(), key_file(OPENS)]),
             leaf(
                 "restore",
                 "Make the data directory of a member of a new cluster from a file or an archive",

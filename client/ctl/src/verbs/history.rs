@@ -9,7 +9,7 @@ const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05'
     an age such as 10m or 2d) or a backup file";
 
 pub(crate) fn commands() -> [Command; 4] {
-    let sealed = || key_file("key of a sealed backup or archive");
+    let sealed = || key_file("key of an encrypted backup or archive");
     [
         leaf("history", "The changes of a key, newest first", "key")
             .arg(value("limit", "20", "most changes; 0 is all"))
@@ -17,7 +17,7 @@ pub(crate) fn commands() -> [Command; 4] {
                 "skip-status",
                 "with --decode: leave out changes of the status alone",
             ))
-            .arg(key_file("key of a sealed archive"))
+            .arg(key_file("key of an encrypted archive"))
             .args(decode())
             .args(past()),
         leaf("diff", "What has changed below a prefix", "prefix")

@@ -313,7 +313,7 @@ fn cluster_commands() -> Vec<Command> {
             leaf("promote", "Make a learner a voter", "member id or name"),
             leaf(
                 "repair",
-                "Give a member whose state differs the leader's (quoin only)",
+                "Replace a member's state by the leader's (quoin only)",
                 "member id or name",
             ),
         ]),
@@ -416,7 +416,7 @@ fn recover() -> Command {
     ];
     leaf(
         "recover",
-        "Make a cluster from what is left of a lost one; no member may run",
+        "Disaster recovery from the data directories of stopped members",
         "data directories that survived, DIR or DIR=WALDIR",
     )
     .arg(switch(

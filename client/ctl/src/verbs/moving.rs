@@ -33,35 +33,57 @@ pub(crate) fn command() -> Command {
         ]),
         leaf(
             "rehearse",
-            "Check for a cut, or after it for the way back",
+            "Run the preflight check for a cutover, or after it for a rollback",
             "",
         )
         .args([way_back(), replication(), max_pause()]),
-        leaf("cut", "Fence the source and take its writes over", "")
-            .args([yes(), force(), way_back(), replication(), max_pause()])
-            .after_help(
-                "etcd stays fenced until `move back`. With --reverse-replication it has no\n\
+        leaf(
+            "cut",
+            "Cutover: fence the source and take over its writes",
+            "",
+        )
+        .args([yes(), force(), way_back(), replication(), max_pause()])
+        .after_help(
+            "etcd stays fenced until `move back`. With --reverse-replication it has no\n\
                  fence, and another client's write there would be lost: first close its client\n\
                  port to all but this cluster.",
-            ),
-        leaf("abort", "End the verb under way and unfence the source", "")
-            .arg(switch("force", "reopen a fenced or deposed cluster")),
-        leaf("back", "Return the writes to etcd", "")
+        ),
+        leaf(
+            "abort",
+            "Cancel the running command and unfence the source",
+            "",
+        )
+        .arg(switch("force", "reopen a fenced or deposed cluster")),
+        leaf("back", "Rollback: return the writes to etcd", "")
             .args([yes(), force(), max_pause()])
             .after_help(
                 "This lifts etcd's fence and replays the changes there. Your answer, or --yes,\n\
                  confirms that no other client can write to etcd meanwhile.",
             ),
-        leaf("finish", "Close the way back to etcd", "").arg(yes()),
-        leaf("promote", "Take writes without the lost source", "").args([
+        leaf(
+            "finish",
+            "End the migration and close the rollback window",
+            "",
+        )
+        .arg(yes()),
+        leaf(
+            "promote",
+            "Failover: take writes without the lost source",
+            "",
+        )
+        .args([
             yes(),
             value("bump-revision", "1000000000", "revisions to skip"),
         ]),
     ];
     let hide_arguments = |verb: Command| verb.mut_arg(ARGUMENTS, |it| it.hide(true));
     // Not a `group`, because `move MEMBER_ID` abbreviates `move-leader`.
-    hide_arguments(leaf("move", "A live move from etcd, and standbys", ""))
-        .arg_required_else_help(true)
-        .infer_subcommands(true)
-        .subcommands(verbs.map(hide_arguments))
+    hide_arguments(leaf(
+        "move",
+        "Online migration from etcd, and standby clusters",
+        "",
+    ))
+    .arg_required_else_help(true)
+    .infer_subcommands(true)
+    .subcommands(verbs.map(hide_arguments))
 }

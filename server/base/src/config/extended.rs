@@ -31,6 +31,10 @@ pub struct ExtendedConfig {
     pub repairs_itself: bool,
     /// The member enables authentication before it serves, with this password for a new root.
     pub root_password_file: Option<PathBuf>,
+    /// A line break at the end of that file belongs to the password.
+    pub is_root_password_verbatim: bool,
+    /// The cluster has had data, so empty managed members bootstrap it only from its own archive.
+    pub forbids_empty_cluster: bool,
 }
 
 /// The settings of the continuous backup.

@@ -40,6 +40,17 @@ pub(super) fn restore_from(values: &Values) -> Result<Option<ArchiveUrl>, String
     url.map_err(|error| format!("--restore-from: {error}"))
 }
 
+/// Refuses the flag where it cannot act, because the cluster would start empty.
+pub(super) fn forbids_empty_cluster(values: &Values) -> Result<bool, String> {
+    match values.bool("forbid-empty-cluster") {
+        true if !values.bool("manage-membership") => Err(
+            "--forbid-empty-cluster needs --manage-membership; use --initial-cluster-state=existing"
+                .into(),
+        ),
+        forbids => Ok(forbids),
+    }
+}
+
 /// Refuses the flag where it has no effect, because watchers would skip writes unnoticed.
 pub(super) fn forced_revision_bump(values: &Values) -> Result<u64, String> {
     match values.unsigned("force-new-cluster-bump-amount") {

@@ -171,6 +171,8 @@ fn extended(values: &Values) -> Result<ExtendedConfig, String> {
         restore_from: super::managed::restore_from(values)?,
         manages_space: values.bool("manage-space"),
         repairs_itself: values.bool("self-repair"),
+        is_root_password_verbatim: values.bool("root-password-verbatim"),
+        forbids_empty_cluster: super::managed::forbids_empty_cluster(values)?,
         root_password_file: Some(values.text("root-password-file"))
             .filter(|path| !path.is_empty())
             .map(Into::into),

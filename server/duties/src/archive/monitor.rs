@@ -29,6 +29,13 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
                 "the archive has a gap, which a new base closes; see `quoinctl archive list`"
             );
         }
+        if mark.distrusted != before.distrusted && !mark.distrusted.is_empty() {
+            tracing::warn!(
+                archived_revision = before.archived.unwrap_or_default().revision,
+                "a member that has uploaded is in quarantine, so the archive begins a new \
+                 timeline; the revisions between the two cannot be restored"
+            );
+        }
         gap_began = mark.is_in_gap.then(|| gap_began.unwrap_or(now));
         let oldest = stamp(member, archive, &mark)
             .into_iter()

@@ -72,6 +72,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
     loop {
         worker.settled_chain().await;
+        let epoch = member.moving.mark().epoch;
         let looked = async {
             let (standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
@@ -87,7 +88,12 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         } else {
             failures_count = 0;
         }
-        sleep(period(worker)).await;
+        // A deposed cluster uploads nothing more, so only a look records its phase.
+        tokio::select! {
+            biased;
+            () = sleep(period(worker)) => {}
+            () = member.moving.wait_for(|mark| mark.epoch != epoch) => {}
+        }
     }
 }
 

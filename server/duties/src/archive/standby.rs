@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use quoin_archive::{Followed, Timeline};
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 
@@ -18,10 +19,14 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
     let (Some(followed), timeline) = (followed(&moving), timeline.clone()) else {
         return Ok(());
     };
-    let has_opened = moving.takes_writes();
+    let (has_opened, is_superseded) = (moving.takes_writes(), is_superseded(&moving));
     worker
         .run(move |worker| {
-            if timeline.followed()? == Some(followed) {
+            let is_recorded = timeline.followed()? == Some(followed);
+            if is_superseded && !(is_recorded && timeline.is_superseded()?) {
+                timeline.write_superseded(followed.epoch)?;
+            }
+            if is_recorded {
                 return Ok(());
             }
             let _turn = worker.owner_turn.lock();
@@ -33,6 +38,13 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
             Ok(timeline.write_followed(followed)?)
         })
         .await
+}
+
+/// Whether a standby of this cluster takes the writes, or may do so at any moment.
+fn is_superseded(moving: &MoveMark) -> bool {
+    let mut standbys = moving.standbys.iter();
+    matches!(moving.phase(), MovePhase::Fenced | MovePhase::Deposed)
+        || moving.follows() && standbys.any(|it| it.instance == moving.source.instance)
 }
 
 /// `None` if no move has ever closed the cluster.

@@ -289,7 +289,7 @@ impl Link {
         connection.version = status.version;
         if header.cluster_id == self.own_cluster_id {
             return Err(connection.not_sent(
-                "it has this cluster's id; correct --follow, or found this cluster with \
+                "it has this cluster's id; correct --follow, or create this cluster with \
                  another --initial-cluster-token",
             ));
         }

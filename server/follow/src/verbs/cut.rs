@@ -111,7 +111,7 @@ impl Verb {
         } else if status.way_back_until != 0 {
             self.note(
                 Kind::Failure,
-                "the source keeps a way back to etcd; run `quoinctl move finish` there",
+                "the source has a rollback window; run `quoinctl move finish` there",
             );
         } else if status.source_endpoints.is_empty() {
             self.note(

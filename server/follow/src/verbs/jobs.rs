@@ -79,7 +79,7 @@ impl Jobs {
             if let Some((mut running, name)) = running {
                 let _ = running.ended_by.set(name);
                 let _ = running.outcome.wait_for(Option::is_some).await;
-                verb.note(Kind::Ok, "ended the verb that was under way");
+                verb.note(Kind::Ok, "ended the command that was running");
             }
             let terms = verb.local.terms(Phases::All);
             let result = tokio::select! {
@@ -156,7 +156,7 @@ impl Verb {
                 }
                 self.note(
                     Kind::Warning,
-                    "the cut had been made, and this cluster takes the writes",
+                    "the cutover had been made, and this cluster takes the writes",
                 );
                 return Ok(());
             }
@@ -169,7 +169,7 @@ impl Verb {
             }
             (Cut | Promote, Open) => "this cluster takes the writes already",
             (Back, Following) => "the source takes the writes already",
-            (Finish, _) => "there is no way back to close",
+            (Finish, _) => "there is no rollback window to close",
             (_, Seeding) | (Promote, Following) => {
                 "this cluster has no whole copy of its source yet"
             }

@@ -85,7 +85,7 @@ impl Applicant {
                 Some("--initial-cluster-state=existing forbids a new cluster")
             }
             ClusterState::New => was_removed.then_some(
-                "member.removed has the data of an earlier cluster; to found a new one, move it \
+                "member.removed has the data of an earlier cluster; to start a new one, move it \
                  away and restart that member",
             ),
         };
@@ -237,7 +237,7 @@ impl Applicant {
         if self.founder_name() != self.name {
             let founder = self.founder_name();
             return Err(format!(
-                "all members are empty, and {founder} is to found the cluster"
+                "all members are empty, and {founder} is to bootstrap the cluster"
             ));
         }
         if self.founders(&self.survey(transport).await)? != founders {

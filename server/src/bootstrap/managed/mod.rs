@@ -12,6 +12,7 @@ pub(super) mod rejoin_delay;
 mod removed;
 mod restore;
 pub(super) mod restore_flags;
+pub(super) mod rivals;
 mod sources;
 mod waiting;
 

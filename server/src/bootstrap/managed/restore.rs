@@ -16,6 +16,8 @@ use super::sources::archives;
 use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive has its \
+    data; restore a snapshot, or to start anew drop the flag (the chart's ConfigMap NAME-founded)";
 
 /// Makes the member from an archive, or returns false if the cluster is to start empty. Blocks.
 ///
@@ -41,6 +43,19 @@ pub(crate) fn restore(
         return Err(format!(
             "{url} has a history, and it is unknown whether the followed cluster is newer; remove \
              --follow to restore the archive, or give another --archive to follow again"
+        ));
+    }
+    let timeline = &history.newest.timeline;
+    if is_own
+        && timeline
+            .is_superseded()
+            .map_err(|error| failure(url, &error.into()))?
+    {
+        return Err(format!(
+            "{url}: this cluster had left its writes to a standby, and would take writes beside \
+             it; follow that one with --follow and no --archive, or if it is lost too, delete the \
+             object {}/superseded.json",
+            timeline.id()
         ));
     }
     let mut due = Instant::now();
@@ -78,8 +93,13 @@ fn choose<'a>(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<Option<Found<'a>>, String> {
+    let is_guarded = config.extended().forbids_empty_cluster;
     let Some((first, _)) = archives(config).next() else {
-        return Ok(None);
+        return if is_guarded {
+            Err(FORBIDDEN.into())
+        } else {
+            Ok(None)
+        };
     };
     waiting.report(format!("reading {first}"));
     let found = find(config).map_err(|(url, error)| failure(url, &error))?;
@@ -88,6 +108,10 @@ fn choose<'a>(
         return Err(format!(
             "{url}: {doubt}; mount the same archive on all members, and check their credentials"
         ));
+    }
+    // `--restore-from` has only what the cluster began with.
+    if is_guarded && !found.as_ref().is_some_and(|it| it.is_own) {
+        return Err(FORBIDDEN.into());
     }
     match (found, &config.extended().restore_from) {
         (None, Some(url)) => Err(format!(
@@ -121,5 +145,5 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
             error_chain(error)
         ),
     };
-    format!("cannot found the cluster from the archive {url}: {reason}")
+    format!("cannot bootstrap the cluster from the archive {url}: {reason}")
 }

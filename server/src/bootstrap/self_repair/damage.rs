@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use quoin_base::config::ServerConfig;
-use quoin_offline::identity_error::IdentityError;
+use quoin_offline::{identity_error::IdentityError, pairing};
 use quoin_state::{agreement::QuarantineError, apply::SmallStateError};
 use quoin_store::mvcc;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,11 @@ impl Cause {
         match error {
             StartError::Raft(Wal(quoin_raft::WalError::Corruption { .. })) => Some(Self::Log),
             StartError::Raft(Corrupt { what: "log", .. }) if has_one_volume => Some(Self::Log),
+            // Any other directory without a log is more often a missing mount.
+            StartError::LogMissing { .. } => {
+                pairing::is_own_directory(&config.member_directory(), &config.wal_directory)
+                    .then_some(Self::Log)
+            }
             StartError::Raft(Corrupt { what: "state", .. })
             | StartError::Quarantine(QuarantineError::Damaged { .. }) => Some(Self::State),
             StartError::Backend(error)

@@ -12,8 +12,8 @@ use std::{fs, io, sync::Arc, time::Duration};
 use quoin_base::contained::ON_ENGINE_PANIC;
 use quoin_base::{atomic_file, config::ServerConfig, error_chain::error_chain};
 use quoin_offline::identity::Ids;
-use quoin_raft::LogExamination;
 use quoin_raft::storage::{create_directory, volume_available_bytes};
+use quoin_raft::{LogExamination, WalError};
 use quoin_state::cluster::origin;
 use quoin_store::backend::{Backend, disk_bytes};
 use tokio::time::{sleep, timeout};
@@ -61,6 +61,12 @@ pub(crate) async fn resume(config: &Arc<ServerConfig>) -> Result<(), StartError>
 /// `error` itself if that is no case for a repair.
 pub(crate) async fn cure(config: &ServerConfig, error: StartError) -> Result<(), StartError> {
     let Some(cause) = Cause::of(config, &error).filter(|_| config.extended().repairs_itself) else {
+        if let StartError::Raft(quoin_raft::Error::Wal(WalError::Corruption { .. })) = error {
+            tracing::error!(
+                "do not edit the log. If the other members have a quorum, replace this one; \
+                 otherwise run `quoinctl recover --plan` on all data directories"
+            );
+        }
         return Err(error);
     };
     match prepare(config, cause) {

@@ -34,7 +34,7 @@ impl Move for MoveService {
         let replicates_back = option.is_some_and(|value| value == "true");
         let request = request.into_inner();
         Verb::try_from(request.verb)
-            .map_err(|_| status::invalid("this release has no such verb"))?;
+            .map_err(|_| status::invalid("this release has no such command"))?;
         let mut response = self
             .0
             .mover

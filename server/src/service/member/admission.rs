@@ -37,6 +37,9 @@ impl Context {
         if let Some(phase) = self.mover.closed_phase() {
             Box::pin(self.admit_in(phase, method, call)).await?;
         }
+        if !method.while_seeding {
+            self.check_source_has_auth()?;
+        }
         if method.permission == Permission::Public || !self.auth.is_enforced() {
             return Ok(());
         }
@@ -53,5 +56,18 @@ impl Context {
             decided => call.identity = decided?,
         }
         Ok(())
+    }
+
+    /// False while the users are those of a source, or a rollback could return to it.
+    pub(crate) fn has_own_users(&self) -> bool {
+        self.closed_phase().is_none() && !self.moving.mark().has_way_back()
+    }
+
+    /// Fails if the operator has asked for authentication, and only the source could enable it.
+    pub(crate) fn check_source_has_auth(&self) -> Result<(), Status> {
+        match self.requires_auth && !self.auth.is_enforced() && !self.has_own_users() {
+            true => Err(status::source_lacks_auth()),
+            false => Ok(()),
+        }
     }
 }

@@ -60,6 +60,10 @@ pub(crate) struct Context {
     pub(crate) closing: CancellationToken,
     /// False until a member with client ports has caught up after its start.
     pub(crate) serves_clients: Arc<std::sync::atomic::AtomicBool>,
+    /// See `bootstrap/managed/rivals`.
+    pub(crate) is_outnumbered: Arc<std::sync::atomic::AtomicBool>,
+    /// `--root-password-file` is set.
+    pub(crate) requires_auth: bool,
 }
 
 impl std::ops::Deref for Context {

@@ -131,7 +131,7 @@ mod tests {
             (
                 of_leader(&Error::Busy),
                 Reason::MoveBusy,
-                "another verb",
+                "another command",
                 "",
             ),
             (

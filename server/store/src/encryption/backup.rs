@@ -177,7 +177,7 @@ impl BackupReader {
         self.file.read_exact_at(&mut sealed, offset)?;
         let plain = (self.key.as_ref()).and_then(|key| key.open(number, &[], sealed));
         plain.ok_or_else(|| {
-            let text = format!("the sealed chunk at byte {offset} is damaged; use another backup");
+            let text = format!("the chunk at byte {offset} is damaged; use another backup");
             io::Error::new(io::ErrorKind::InvalidData, text)
         })
     }

@@ -107,7 +107,8 @@ fn tell_ownership(is_heir: bool, url: &str) {
         false => format!(
             "The new cluster does not own the archive, unless its other members have taken it \
              over. If it is a copy, give it its own --archive. If it replaces the owner, start it \
-             and run `quoinctl archive take-over {url} --timeline=ID`."
+             and run `quoinctl archive take-over {url} --timeline=ID` with its new timeline, which \
+             `quoinctl archive list {url}` shows."
         ),
     });
 }

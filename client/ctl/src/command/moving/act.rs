@@ -16,7 +16,7 @@ use crate::flags::Flags;
 use crate::output;
 use crate::stop::Stop;
 
-const INTERRUPTED: &str = "interrupted, but the leader goes on with the verb\nNext: `quoinctl move \
+const INTERRUPTED: &str = "interrupted, but the leader goes on with it\nNext: `quoinctl move \
     abort` ends it, and `quoinctl move status` shows how far it is";
 
 pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {

@@ -81,7 +81,7 @@ impl Findings {
 
     fn of_cluster(&mut self, survey: &Survey) {
         if survey.are_disks_untried && survey.has_quorum() {
-            let problem = "no write was tried, because not every member has reported room for one";
+            let problem = "no write was tried, because a member is silent or may lack room for one";
             self.add(
                 "disks-untried",
                 problem,
@@ -97,7 +97,8 @@ impl Findings {
         }
         let tells = |it: &&Answer| it.status.is_some() || !it.metrics.0.is_empty();
         if survey.answers().filter(tells).map(Answer::has_leader).max() == Some(false) {
-            let next = "start or reconnect members until a majority is together; if the majority \
+            let next = "start or reconnect members until a majority is together; if they run, \
+                        their logs say why they refuse each other; if the majority \
                         is lost for good, see 'quoinctl recover --help'";
             self.add("no-quorum", "no member that answers has a leader", next);
         }
@@ -316,10 +317,7 @@ impl Findings {
     /// etcd's `Status` has its alarms only as texts, and the call that lists them needs a quorum.
     fn of_error(&mut self, survey: &Survey, name: &str, answer: &Answer, text: &str) {
         if text.contains("alarm:NOSPACE") {
-            let next = format!(
-                "{}. Then run 'quoinctl alarm disarm'",
-                space::advice(survey)
-            );
+            let next = space::alarm_advice(survey);
             self.add(
                 "alarm",
                 "the alarm NOSPACE is raised, so writes are refused",
@@ -365,6 +363,14 @@ impl Findings {
         let next = "read the leader's log, and run 'quoinctl archive verify URL'";
         if metrics.is_set("quoin_archive_check_failing") {
             let problem = "an unattended restore would not bring this cluster back";
+            let next = match metrics.value("quoin_archive_owner") {
+                Some(0.0) => {
+                    "this cluster does not own the archive; find its timeline with 'quoinctl \
+                     archive list URL', and run 'quoinctl archive take-over URL --timeline=ID' if \
+                     it replaces the owner. Otherwise run 'quoinctl archive verify URL'"
+                }
+                _ => next,
+            };
             self.add("backup-unusable", problem, next);
         }
         if metrics.is_set("quoin_archive_gap_open") {

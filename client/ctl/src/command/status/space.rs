@@ -26,6 +26,18 @@ pub(super) async fn add_prefixes(survey: &mut Survey, client: &Client) {
     }
 }
 
+/// A compaction costs history, so it comes second if every member has room in its quota.
+pub(super) fn alarm_advice(survey: &Survey) -> String {
+    let has_room = |it: &Answer| quota_percent(it).is_some_and(|it| it < QUOTA_PERCENT_MAX);
+    match survey.answers().all(has_room) {
+        true => format!(
+            "the quota has room again, so run 'quoinctl alarm disarm'. If the alarm returns, {}",
+            advice(survey)
+        ),
+        false => format!("{}. Then run 'quoinctl alarm disarm'", advice(survey)),
+    }
+}
+
 pub(super) fn advice(survey: &Survey) -> String {
     let headers = survey.answers().filter_map(|it| it.status.as_ref()?.header);
     let revision = headers.map(|it| it.revision).max().unwrap_or(1);

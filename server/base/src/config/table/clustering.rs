@@ -38,7 +38,7 @@ pub(super) const CLUSTERING: &[Flag] = &[
         "manage-membership",
         Bool,
         "false",
-        "With an empty data-dir, ask the peers whether to found, join or replace a former self.",
+        "With an empty data-dir, ask the peers whether to bootstrap, join or rejoin the cluster.",
     ),
     quoin_only(
         "self-repair",
@@ -50,7 +50,13 @@ pub(super) const CLUSTERING: &[Flag] = &[
         "restore-from",
         Text,
         "",
-        "Archive that managed members found their cluster from, if --archive has no history.",
+        "Archive from which managed members bootstrap their cluster, if --archive has no history.",
+    ),
+    quoin_only(
+        "forbid-empty-cluster",
+        Bool,
+        "false",
+        "Managed members that have lost all volumes restore --archive, and otherwise wait.",
     ),
     honoured(
         "strict-reconfig-check",

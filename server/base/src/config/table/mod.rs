@@ -85,7 +85,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: member::ARCHIVE,
     },
     Section {
-        title: "Live move and standby",
+        title: "Online migration and standby",
         flags: member::FOLLOW,
     },
     Section {

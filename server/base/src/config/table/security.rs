@@ -180,7 +180,13 @@ pub(super) const AUTH: &[Flag] = &[
         "root-password-file",
         Text,
         "",
-        "Enable authentication before serving; a missing root gets this file's password.",
+        "Enable authentication before serving; a root without a password gets this file's.",
+    ),
+    quoin_only(
+        "root-password-verbatim",
+        Bool,
+        "false",
+        "Keep a line break at the end of that file, as a Secret in a variable does.",
     ),
     honoured(
         "bcrypt-cost",
