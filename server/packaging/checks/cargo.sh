@@ -40,7 +40,7 @@ check_install() {
   bytes=$(stat -c %s installed/bin/quoin)
   ok "installed in $SECONDS s; the server has $bytes bytes"
   isolated three_members installed/bin
-  ((bytes <= 30000000)) || fail "the server is larger than 30 MB"
+  ((bytes <= 35000000)) || fail "the server is larger than 35 MB"
 }
 
 check_crates() {

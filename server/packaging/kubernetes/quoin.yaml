@@ -109,6 +109,7 @@ spec:
             - "--manage-membership=true"
             - "--name=$(POD)"
           envFrom:
+            - configMapRef: {name: quoin-founded, optional: true}
             - configMapRef:
                 name: quoin
                 optional: true

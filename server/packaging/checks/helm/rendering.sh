@@ -67,5 +67,9 @@ rotation_keeps_other_series() (
   sh -e "$here/helm/quoin/files/rotate.sh" 1 >/dev/null
   same "the series" newest "$(cat quoin-*-a.db)"
   same "snapshots after a run with proof" 4 "$(find . -name '*.db' | wc -l)"
+  echo other >new-b.db
+  echo "c point" >new-b.db.series
+  sh -e "$here/helm/quoin/files/rotate.sh" 1 -b >/dev/null
+  same "two releases on one claim" "newest other a point" "$(cat quoin-*-{a,b-c}.db series | xargs)"
   ok "the rotation deletes only within a proven series, and never the new snapshot"
 )

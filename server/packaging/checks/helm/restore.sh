@@ -18,8 +18,13 @@ snapshots() {
 snapshots_restore() {
   local good
   add_encryption_key
+  ! deploy quoin --set=backup.{enabled=true,keep=2} --set=encryption.existingSecret=absent \
+    --timeout=5s 2>/dev/null || fail "an install without its key succeeded"
+  k delete statefulset quoin >/dev/null
   deploy quoin --wait --set=backup.{enabled=true,keep=2} --set=encryption.existingSecret=key \
     --set='tls.clients={web}'
+  k get configmap quoin-founded >/dev/null
+  lost_secrets_are_not_replaced
   add_user_web quoin
   ctl quoin-0 put /app/greeting hello >/dev/null
   back_up quoin-backup
@@ -32,8 +37,12 @@ snapshots_restore() {
   deploy quoin --set=backup.restore=mistyped.db
   eventually has_logged quoin-0 "$good"
   deploy quoin --set="backup.restore=$good"
-  k delete --timeout=3m --ignore-not-found pvc/data-quoin-{0,1,2} pod/quoin-0 >/dev/null
+  k delete --timeout=3m --ignore-not-found pod/quoin-0 >/dev/null
+  eventually has_logged quoin-0 "TOTAL KEYS"
+  k delete --timeout=3m --ignore-not-found pvc/data-quoin-0 pod/quoin-0 >/dev/null
   eventually has_ready_pods quoin 1
+  refused "delete the claims data-quoin-1 data-quoin-2" deploy quoin --set=backup.restore=
+  k delete --timeout=3m pvc/data-quoin-{1,2} >/dev/null
   deploy quoin --set=backup.restore=
   settles quoin 3
   eventually prints hello as_client quoin-client-web get /app/greeting --print-value-only
@@ -44,7 +53,24 @@ snapshots_restore() {
   deploy quoin --set=replicas=1
   settles quoin 1
   other_histories_stay
-  h uninstall quoin
+  deploy quoin
+  h uninstall quoin --wait
+  k delete pvc/data-quoin-0 >/dev/null
+  refused "the claim data-quoin-1" deploy quoin --set=replicas=1
+  k delete pvc/data-quoin-{1,2} >/dev/null
+  refused "quoin-founded" deploy quoin --set=backup.enabled=true
+  ok "an install does not start empty beside old claims or snapshots"
+}
+
+lost_secrets_are_not_replaced() {
+  local name
+  for name in quoin-root quoin-ca-client quoin-ca-peer; do
+    k get secret $name --output=yaml --show-managed-fields >secret.yaml
+    k delete secret $name >/dev/null
+    refused $name deploy quoin
+    k create --filename=secret.yaml >/dev/null
+  done
+  ok "an upgrade makes no new password or CA for a running cluster"
 }
 
 other_histories_stay() {
@@ -90,7 +116,7 @@ new_namespace_restores() {
   )
   install -d -o 65532 "$folder"
   use_namespace "$base-lost" privileged
-  k create secret generic password --from-literal=password=kept >/dev/null
+  k create secret generic password --from-literal=password=$'kept\n' >/dev/null
   deploy quoin --wait "${values[@]}" --set=auth.existingSecret=password
   ctl quoin-0 put greeting hello >/dev/null
   eventually quoinctl archive extract "$folder/quoin" archived.db --to=2
@@ -98,7 +124,7 @@ new_namespace_restores() {
 
   use_namespace "$base-new" privileged
   refused "auth.existingSecret" deploy quoin "${values[@]}"
-  k create secret generic password --from-literal=password=kept >/dev/null
+  k create secret generic password --from-literal=password=$'kept\n' >/dev/null
   deploy quoin --wait "${values[@]}" --set=auth.existingSecret=password
   same "the value" hello "$(ctl quoin-0 get greeting --print-value-only)"
   ok "in a new namespace, a generated password is refused, and root reads with the kept one"

@@ -84,6 +84,7 @@ former chart lacked is absent, and must mean its default.
 {{- if .Values.manageSpace }}{{ $_ := set $flags "manage-space" "true" }}{{ end }}
 {{- if .Values.auth.enabled }}
 {{- $_ := set $flags "root-password-file" "/etc/quoin/auth/password" }}
+{{- $_ := set $flags "root-password-verbatim" "true" }}
 {{- end }}
 {{- $given := list }}
 {{- range .Values.extraEnv }}{{ $given = append $given .name }}{{ end }}

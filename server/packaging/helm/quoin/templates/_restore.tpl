@@ -9,13 +9,20 @@
 {{- end }}
 {{- end }}
 
-{{/* Whether snapshots are the only source from which empty members could get the data. */}}
+{{/* Whether there are snapshots, which empty members cannot see and must wait for. */}}
 {{- define "quoin.waitsForSnapshot" -}}
-{{- with .Values }}
-{{- $hasSource := or .archive.url .archive.restoreFrom .follow.endpoints }}
-{{- $hasState := or (include "quoin.lonePod" $)
-  (get (.flags | default dict) "initial-cluster-state") }}
-{{- if and .backup.enabled (not (or .portable $hasSource $hasState)) }}true{{ end }}
+{{- $hasFlag := hasKey (.Values.flags | default dict) "forbid-empty-cluster" }}
+{{- $isExempt := or .Values.follow.endpoints (include "quoin.lonePod" .) $hasFlag }}
+{{- if and .Values.backup.enabled (not $isExempt) }}true{{ end }}
+{{- end }}
+
+{{/* The claims of the release's members that exist, separated by spaces. */}}
+{{- define "quoin.existingClaims" -}}
+{{- range until (int .Values.replicas) }}
+{{- $name := printf "data-%s-%d" (include "quoin.name" $) . }}
+{{- with (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $name).metadata }}
+{{- if not .deletionTimestamp }} {{ $name }}{{ end }}
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -29,6 +36,24 @@
   command: [sh, -c, "ls -l /backup && ls {{ $file }}"]
   volumeMounts:
     - {name: backup, mountPath: /backup, readOnly: true}
+# Reads the whole file with its key, while the operator still has the old volumes.
+- name: verify
+  {{- include "quoin.container" . | nindent 2 }}
+  command:
+    - quoinctl
+    - snapshot
+    - status
+    - {{ $file }}
+    - --write-out=table
+    {{- if .Values.encryption.existingSecret }}
+    - --encryption-key-file=/etc/quoin/encryption/key
+    {{- end }}
+  resources: {{- toYaml .Values.resources | nindent 4 }}
+  volumeMounts:
+    - {name: backup, mountPath: /backup, readOnly: true}
+    {{- if .Values.encryption.existingSecret }}
+    - {name: encryption, mountPath: /etc/quoin/encryption, readOnly: true}
+    {{- end }}
 - name: restore
   {{- include "quoin.container" . | nindent 2 }}
   command:

@@ -1,3 +1,8 @@
+{{/* Sets this release's files apart on a claim that others may use too. */}}
+{{- define "quoin.backupSuffix" -}}
+{{- if .Values.backup.existingClaim }}-{{ .Release.Namespace }}.{{ include "quoin.name" . }}{{ end }}
+{{- end }}
+
 {{- define "quoin.rotate" -}}
 # Runs only after `save` has succeeded, so a failed run deletes nothing.
 - name: rotate
@@ -9,6 +14,7 @@
     - | {{- .Files.Get "files/rotate.sh" | trim | nindent 6 }}
     - rotate
     - {{ int .Values.backup.keep | quote }}
+    - {{ include "quoin.backupSuffix" . | quote }}
   volumeMounts:
     - {name: backup, mountPath: /backup}
 {{- end }}
@@ -60,10 +66,11 @@ spec:
       # `snapshot save` waits without end for a cluster that is down.
       activeDeadlineSeconds: 1800
       {{- /* Always the same file, so that interrupted runs leave one partial file at most. */}}
+      {{- $suffix := include "quoin.backupSuffix" . }}
       template:
         {{- include "quoin.jobPod" (dict "top" . "name" "backup" "container" "save" "key" true
-          "arguments" (list "snapshot" "save" "/backup/new.db")
-          "env" (list (dict "name" "ETCDCTL_SERIES_FILE" "value" "/backup/series"))
+          "arguments" (list "snapshot" "save" (printf "/backup/new%s.db" $suffix))
+          "env" (list (dict "name" "ETCDCTL_SERIES_FILE" "value" (print "/backup/series" $suffix)))
           "volume" (dict "persistentVolumeClaim" (dict "claimName" (include "quoin.backupClaim" .)))
           "then" (include "quoin.rotate" .)) | nindent 8 }}
 {{- end }}

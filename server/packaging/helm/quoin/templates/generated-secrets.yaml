@@ -8,6 +8,11 @@ The password and the CAs outlive the release, as its volumes do.
 
 {{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
 {{- $data := (lookup "v1" "Secret" .Release.Namespace (print $name "-root")).data }}
+{{- $pods := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec | toJson }}
+{{- if and (not $data) (contains (print $name "-root" | quote) $pods) }}
+{{- fail (print "the Secret " $name "-root is gone, and a new one would not be root's password; put it "
+  "back, or run `quoinctl user passwd root` in a Pod and set auth.existingSecret") }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret
@@ -45,10 +50,12 @@ metadata: {{- include "quoin.metadata" (list $ .suffix) | nindent 2 }}
 type: kubernetes.io/tls
 immutable: true
 data:
+  {{- $ca := get $cas .ca }}
+  {{- $advice := printf "the CA of the Secret %s%s is gone; put %s-ca-%s back, or delete the certificates that it issued too, upgrade, and delete all Pods" $name .suffix $name .ca }}
   {{- with (lookup "v1" "Secret" $.Release.Namespace (print $name .suffix)).data }}
+  {{- if ne (get . "ca.crt") (b64enc $ca.Cert) }}{{ fail $advice }}{{ end }}
   {{- toYaml . | nindent 2 }}
   {{- else }}
-  {{- $ca := get $cas .ca }}
   {{- $issued := genPrivateKey "ecdsa"
     | genSignedCertWithKey .commonName (.ipAddresses | default list) (.dnsNames | default list) $days $ca }}
   ca.crt: {{ b64enc $ca.Cert }}

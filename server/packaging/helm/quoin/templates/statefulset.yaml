@@ -7,6 +7,9 @@ metadata: {{- include "quoin.metadata" (list . "") | nindent 2 }}
     quoin/claim: {{ include "quoin.claim" .Values.persistence | fromYaml | toJson | quote }}
     quoin/pod-hash: {{ include "quoin.memberPodHash" . | quote }}
     quoin/chart-path: {{ dir .Template.BasePath }}
+    {{- with include "quoin.lonePod" . }}
+    quoin/lone-pod: {{ . }}
+    {{- end }}
   {{- end }}
 spec:
   {{- with include "quoin.lonePod" . }}

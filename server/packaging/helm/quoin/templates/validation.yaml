@@ -52,7 +52,11 @@
 {{- end }}
 {{- range list .Values.archive.url .Values.archive.restoreFrom }}
 {{- $onClaim := and $.Values.archive.existingClaim (hasPrefix "file:///archive/" (print . "/")) }}
-{{- if and (hasPrefix "file:" .) (not $onClaim) (not $.Values.extraVolumeMounts) }}
+{{- $url := print . "/" }}
+{{- range $.Values.extraVolumeMounts }}
+{{- $onClaim = or $onClaim (hasPrefix (printf "file://%s/" (trimSuffix "/" .mountPath)) $url) }}
+{{- end }}
+{{- if and (hasPrefix "file:" .) (not $onClaim) }}
 {{- fail (printf "%s is on no shared volume; set archive.existingClaim and use file:///archive/FOLDER" .) }}
 {{- end }}
 {{- end }}
