@@ -35,6 +35,7 @@ check_install() {
   need ip iproute2
   git clone --quiet "$root" clone
   SECONDS=0
+  mkdir -p installed/bin
   (cd clone && CARGO_INSTALL_ROOT=$scratch/installed sh -ec "$(readme_block 4)")
   rm -rf clone
   bytes=$(stat -c %s installed/bin/quoin)
