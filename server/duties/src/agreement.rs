@@ -324,15 +324,17 @@ impl AgreementDuty {
             tracing::debug!(%error, "nobody can take over from a member with a damaged state");
             return false;
         }
+        if !self.is_led_by_another() {
+            return false;
+        }
+        crate::archive::leave_writers(self).await;
         let request = QuarantineCommand {
             member_id: self.member_id,
             index,
         };
         // Through the log first: of members that are damaged at the same time, the last
         // to say so sees the others out of service, and stays.
-        self.is_led_by_another()
-            && self.propose(Request::Quarantine(request)).await
-            && self.is_led_by_another()
+        self.propose(Request::Quarantine(request)).await && self.is_led_by_another()
     }
 
     /// Whether another member leads that is not known to be wrong.

@@ -30,8 +30,9 @@ pub enum Error {
     )]
     Denied { endpoint: String, reason: String },
     #[error(
-        "{endpoint} belongs to cluster {found:x}, not to the source; correct --follow, or if \
-         the source was recovered there, start this cluster again from empty data directories"
+        "{endpoint} belongs to cluster {found:x}, not to the source; correct --follow. If \
+         the source was recovered there, this cluster may have its last writes: promote it, or \
+         save its snapshot before you start it again from empty data directories"
     )]
     OtherCluster { endpoint: String, found: u64 },
     #[error("no member of the source answers: {0}")]
@@ -108,8 +109,9 @@ pub enum Error {
     #[error("this cluster has no whole copy of its own source yet")]
     NoCopy,
     #[error(
-        "this cluster was restored or founded anew since the standby copied it; start the \
-         standby again from empty data directories, or promote it"
+        "this cluster was restored or founded anew since the standby copied it, so the \
+         standby may have writes that it lacks; promote the standby, or save its \
+         snapshot and start it again from empty data directories"
     )]
     Refounded,
     #[error(

@@ -42,6 +42,7 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>
         return Ok(Some(examined));
     }
     check_finished(config)?;
+    super::self_repair::damage::check_never_ran(config)?;
     config
         .await_first_boot(&mut Hosts::system())
         .map_err(IdentityError::FirstBoot)?;

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf};
 use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{http, wait};
 
-use crate::managed::{MANAGED, separate_log, start, wait_ended, wait_logged};
+use crate::managed::{MANAGED, separate_log, start, wait_archived, wait_ended, wait_logged};
 use crate::support::{get, put};
 
 const MARK: &str = "qwertyuiopasdfghjklzxcvbnm";
@@ -125,7 +125,10 @@ async fn a_cut_log_a_changed_id_and_a_damaged_keyring_count_as_damage() {
 async fn a_missing_file_in_the_right_directory_counts_as_damage() {
     let mut cluster = stopped(Options::new(3)).await;
     start(&mut cluster, &[0, 1, 2]).await;
-    for (member, name) in ["state.redb", "0000000000000001.wal"].iter().enumerate() {
+    for (member, name) in ["state.redb", "0000000000000001.wal", "identity.json"]
+        .iter()
+        .enumerate()
+    {
         cluster.kill(member).unwrap();
         let files = files_under(&path(&cluster, member, "member"));
         fs::remove_file(files.iter().find(|it| it.ends_with(name)).unwrap()).unwrap();
@@ -245,4 +248,26 @@ async fn an_unreadable_value_is_repaired_in_place_and_a_differing_state_is_not()
     assert_whole(&cluster, 0).await;
     assert!(!path(&cluster, 0, "member.damaged").exists());
     assert!(path(&cluster, 1, "member/quarantine.json").exists());
+}
+
+#[tokio::test]
+async fn the_repair_of_the_uploader_leaves_one_unbroken_timeline() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let flags = [
+        &format!("--archive={url}"),
+        "--archive-interval=200ms",
+        "--backend-scrub-interval=200ms",
+    ];
+    let mut cluster = stopped(Options::new(3).flags(flags)).await;
+    start(&mut cluster, &[0, 1, 2]).await;
+    let leader = cluster.wait_leader().await.unwrap();
+    wait_archived(&cluster, put(&cluster, leader, "before", "").await).await;
+    cluster.terminate(leader).await.unwrap();
+    flip_mark(path(&cluster, leader, "member/backend"));
+    cluster.start_member(leader).unwrap();
+    wait_logged(&cluster, "state of this member is repaired").await;
+    wait_archived(&cluster, put(&cluster, leader, "after", "").await).await;
+    let listed = super::ctl(&cluster, &format!("archive list {url}")).unwrap();
+    assert_eq!(listed.matches("Timeline ").count(), 1, "{listed}");
 }

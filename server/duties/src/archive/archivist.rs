@@ -65,10 +65,21 @@ impl Archivist {
         timeline: &str,
         step: ArchiveStep,
     ) -> Result<(), Error> {
+        self.commit_as(self.member_id, term, timeline, step).await
+    }
+
+    /// The same, with `member_id` as the writer.
+    pub(super) async fn commit_as(
+        &self,
+        member_id: u64,
+        term: u64,
+        timeline: &str,
+        step: ArchiveStep,
+    ) -> Result<(), Error> {
         let command = Envelope::archive(ArchiveCommand {
             term,
             timeline: timeline.to_owned(),
-            member_id: self.member_id,
+            member_id,
             step: Some(step),
         });
         let (reply, _times) = self.proposer.submit(Client::INTERNAL, command).await?;

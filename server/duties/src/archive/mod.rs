@@ -44,9 +44,11 @@ mod source;
 mod standby;
 mod task;
 mod worker;
+mod writers;
 
 pub use figures::Figures;
 pub use flush::flush;
 pub use shared::Archive;
 pub use shared::{ArchiveKeys, ArchiveTarget};
 pub(crate) use task::run;
+pub(crate) use writers::leave_writers;

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use quoin_base::config::ServerConfig;
-use quoin_offline::{identity_error::IdentityError, pairing};
+use quoin_offline::{identity, identity_error::IdentityError, pairing};
 use quoin_state::{agreement::QuarantineError, apply::SmallStateError};
 use quoin_store::mvcc;
 use serde::{Deserialize, Serialize};
@@ -54,4 +54,18 @@ impl Cause {
             _ => None,
         }
     }
+}
+
+/// For a directory without an identity. If it has run with the log beside it, both volumes are
+/// there, and the file was lost.
+pub(crate) fn check_never_ran(config: &ServerConfig) -> Result<(), IdentityError> {
+    let member = config.member_directory();
+    if config.extended().repairs_itself && pairing::is_own_directory(&member, &config.wal_directory)
+    {
+        return Err(IdentityError::Damaged {
+            path: member.join(identity::FILE_NAME).display().to_string(),
+            reason: "the file is missing".to_owned(),
+        });
+    }
+    Ok(())
 }

@@ -7,9 +7,6 @@ use quoin_store::mvcc::WriteTransaction;
 use crate::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep};
 use crate::proposal::{ApplyError, Outcome, Reply};
 
-/// More than a cluster has voters, and a bound for one that replaces its members for years.
-const WRITERS_MAX: usize = 32;
-
 pub(super) fn apply(
     tx: &mut WriteTransaction,
     cluster_id: u64,
@@ -31,7 +28,7 @@ pub(super) fn apply(
             mark.intended = mark.intended.max(Some(*position));
             mark.writers.retain(|id| *id != command.member_id);
             mark.writers.insert(0, command.member_id);
-            mark.writers.truncate(WRITERS_MAX);
+            mark.writers.truncate(ArchiveMark::WRITERS_MAX);
         }
         ArchiveStep::Archived(position) => {
             mark.archived = mark.archived.max(Some(*position));

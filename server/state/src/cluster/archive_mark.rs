@@ -89,6 +89,9 @@ pub enum ArchiveStep {
 }
 
 impl ArchiveMark {
+    /// More than a cluster has voters, and a bound for one that replaces its members for years.
+    pub const WRITERS_MAX: usize = 32;
+
     /// The mark of the cluster `cluster_id`; an empty one if it has never archived.
     pub fn read(view: &ReadTransaction, cluster_id: u64) -> Self {
         Self::of_row(view.row(Table::Meta, ARCHIVE_ROW), cluster_id)

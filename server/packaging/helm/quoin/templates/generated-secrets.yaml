@@ -12,6 +12,10 @@ The password and the CAs outlive the release, as its volumes do.
 {{- if and (not $data) (contains (print $name "-root" | quote) $pods) }}
 {{- fail (print "the Secret " $name "-root is gone, and a new one would not be root's password; put it "
   "back, or run `quoinctl user passwd root` in a Pod and set auth.existingSecret") }}
+{{- else if and (not $data) .Release.IsInstall (include "quoin.existingClaims" .)
+  (or (eq .Values.tls.source "none") (not .Values.tls.clientAuth)) }}
+{{- fail (print "the members' claims exist, but not the Secret " $name "-root; put it back, or name "
+  "root's password in auth.existingSecret") }}
 {{- end }}
 ---
 apiVersion: v1
