@@ -4,9 +4,10 @@ use crate::flags::{PREFIX, variable_of};
 use crate::output::quote;
 
 /// Variables that stand for no global flag. Scripts set `API` for etcdctl before 3.4.
-const OTHERS: [&str; 5] = [
+const OTHERS: [&str; 6] = [
     "API",
     "ENCRYPTION_KEY_FILE",
+    "RESTORE_ONCE",
     "SERIES_FILE",
     "WATCH_KEY",
     "WATCH_RANGE_END",

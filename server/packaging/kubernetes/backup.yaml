@@ -24,6 +24,11 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A retry would rotate another snapshot away.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: {containerName: rotate, operator: In, values: [3]}
       # `snapshot save` waits without end for a cluster that is down.
       activeDeadlineSeconds: 1800
       template:
@@ -116,6 +121,11 @@ spec:
                     echo "No snapshot is deleted: the proof needs 0.12.0 and a finalized upgrade."
                   fi
                   ls -l quoin-*.db
+                  if [ -n "${GUARD:-}" ] && [ -z "${ETCD_FORBID_EMPTY_CLUSTER:-}" ]; then
+                    echo "The snapshot is saved, but after a disaster the members would start empty. Run:"
+                    echo "kubectl create configmap $GUARD --from-literal=ETCD_FORBID_EMPTY_CLUSTER=true"
+                    exit 3
+                  fi
                 - rotate
                 - "7"
                 - ""

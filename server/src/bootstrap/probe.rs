@@ -49,11 +49,8 @@ impl Probe for ServerProbe {
             self.context.stalls.check(&Part::ALL)?;
             let read = self.context.check_ready().await;
             read.map_err(|status| status.message().to_owned())?;
-            let checked = self.context.check_source_has_auth();
+            let checked = self.context.check_may_serve();
             checked.map_err(|status| status.message().to_owned())?;
-            if self.context.is_outnumbered.load(Ordering::Relaxed) {
-                return Err(super::managed::rivals::OUTNUMBERED.to_owned());
-            }
             if super::voters::lacks_vote(&self.context) {
                 return Err("this member does not count for the quorum".to_owned());
             }

@@ -152,6 +152,9 @@ statuses! {
     source_lacks_auth = FailedPrecondition "quoin: --root-password-file requires authentication, \
         but the source has none; enable it there, or drop the flag (the chart's auth.enabled) \
         until the migration is finished";
+    /// Clients of all hosts would otherwise write to two clusters.
+    outnumbered = Unavailable "quoin: a larger cluster runs on the other hosts in \
+        --initial-cluster; empty the volumes of the one that you do not want, or correct the list";
     /// The health service knows the server as a whole only.
     unknown_service = NotFound "unknown service";
 }

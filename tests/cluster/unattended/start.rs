@@ -140,7 +140,7 @@ async fn a_guarded_cluster_starts_only_from_its_own_archive() {
 }
 
 #[tokio::test]
-async fn a_lone_member_is_not_ready_beside_a_larger_cluster_on_its_hosts() {
+async fn a_lone_member_does_not_serve_beside_a_larger_cluster_on_its_hosts() {
     let mut cluster = Cluster::start(Options::new(3).flags([MANAGED]))
         .await
         .unwrap();
@@ -160,7 +160,40 @@ async fn a_lone_member_is_not_ready_beside_a_larger_cluster_on_its_hosts() {
     start(&mut cluster, &[1, 2]).await;
     cluster.start_member(0).unwrap();
     wait_readiness(&cluster, 0, "a larger cluster").await;
+    let refusal = cluster
+        .kv(0)
+        .unwrap()
+        .put(put_request("k", "v"))
+        .await
+        .unwrap_err();
+    assert!(refusal.message().contains("a larger cluster"), "{refusal}");
     (1..3).for_each(|member| lose_disk(&mut cluster, member));
     start(&mut cluster, &[1, 2]).await;
     wait_readiness(&cluster, 0, "linearizable_read ok").await;
+}
+
+#[tokio::test]
+async fn a_repeated_restore_changes_nothing_and_calls_only_a_whole_file_intact() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name| folder.path().join(name).display().to_string();
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    put(&cluster, 0, "k", "qwertyuiop").await;
+    ctl(&cluster, &format!("snapshot save {}", path("a"))).unwrap();
+    let restore = |name| {
+        let (file, data) = (path(name), path("data"));
+        ctl(
+            &cluster,
+            &format!("snapshot restore {file} --once --data-dir={data}"),
+        )
+    };
+    assert!(restore("a").unwrap().contains("restored snapshot"));
+    assert!(restore("a").unwrap().contains("restored here before"));
+    let whole = fs::read(path("a")).unwrap();
+    let mut flipped = whole.clone();
+    flipped[memchr::memmem::find(&whole, b"qwertyuiop").unwrap()] ^= 1;
+    for bytes in [&whole, &flipped, &whole[..whole.len() - 32]] {
+        fs::write(path("b"), bytes).unwrap();
+        let refusal = restore("b").unwrap_err();
+        assert_eq!(refusal.contains("is intact"), bytes == whole, "{refusal}");
+    }
 }

@@ -8,7 +8,7 @@ use quoin_offline::{HashCheck, etcd_file_status};
 
 use crate::failure::Failure;
 use crate::files::new_member::Target;
-use crate::files::{aside, failure};
+use crate::files::{aside, failure, restore_once};
 use crate::flags::Flags;
 use crate::output::Reply;
 use crate::{connect, log};
@@ -31,11 +31,18 @@ pub(super) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         false => HashCheck::Required,
     };
     let target = Target::read(flags)?;
+    let is_once = flags.switch("once")?;
     aside(move || {
+        if is_once && restore_once::is_done(&target, &path, check)? {
+            return Ok(());
+        }
         let fields = target.log_fields(&path);
         log::console("restoring snapshot", &fields);
         if let (.., Some(note)) = target.make(&path, check)? {
             log::console(&note, &[]);
+        }
+        if is_once {
+            restore_once::record(&target, &path)?;
         }
         log::console("restored snapshot", &fields);
         Ok(())

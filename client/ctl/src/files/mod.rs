@@ -5,6 +5,7 @@ pub(crate) mod download;
 pub(crate) mod new_member;
 mod offline;
 pub(crate) mod part;
+pub(crate) mod restore_once;
 mod series;
 mod uncached;
 

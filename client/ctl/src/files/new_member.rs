@@ -77,14 +77,22 @@ impl Target {
         check: HashCheck,
     ) -> Result<(Import, i64, Option<String>), Failure> {
         let founder = self.founder()?;
-        let mut source = EtcdSource::open_with(path, check, self.key.as_ref())
-            .map_err(|error| failure(&error))?;
+        let mut source = self.open(path, check)?;
         let wal = source.check_wal(self.etcd_wal_directory.as_deref());
         let wal = wal.map_err(|error| failure(&error))?;
         let changes = self.changes(!matches!(wal, None | Some(WalCheck::Complete)));
         let note = wal.map(|wal| self.judge_wal(path, wal)).transpose()?;
         let revision = self.make_with(&mut source, &founder, changes)?;
         Ok((source.import().clone(), revision, note))
+    }
+
+    /// Opens a file with the member's key, and checks its hash.
+    pub(crate) fn open(&self, path: &Path, check: HashCheck) -> Result<EtcdSource, Failure> {
+        EtcdSource::open_with(path, check, self.key.as_ref()).map_err(|error| failure(&error))
+    }
+
+    pub(crate) fn data_directory(&self) -> &Path {
+        Path::new(&self.data_directory)
     }
 
     /// Checks the flags that describe the member.

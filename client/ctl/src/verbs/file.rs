@@ -9,7 +9,7 @@ use super::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, lock_timeout, 
 /// `snapshot`
 pub(crate) fn snapshot() -> Command {
     // etcdctl has no `status`, so `s` is a prefix of this verb alone there.
-    group("snapshot", "Save, check and restore snapshots")
+    group("snapshot", "Save, inspect and restore snapshots")
         .alias("s")
         .subcommands([
             leaf("save", "Save the state of a member to a file", "file")
@@ -24,7 +24,7 @@ pub(crate) fn snapshot() -> Command {
                 ),
             leaf(
                 "status",
-                "Check a snapshot file, and show its revision and size",
+                "Show the revision and size of a snapshot file",
                 "file",
             )
             .args([lock_timeout(), key_file(OPENS)]),
@@ -42,6 +42,13 @@ pub(crate) fn snapshot() -> Command {
                 "the new cluster replaces the archive's owner; leave it out for a drill or a copy",
             ))
             .arg(lock_timeout())
+            .arg(
+                switch(
+                    "once",
+                    "succeed if this flag has restored the same file there before",
+                )
+                .env("ETCDCTL_RESTORE_ONCE"),
+            )
             .arg(switch(
                 "skip-hash-check",
                 "take the file even without its SHA-256, or with a wrong one",

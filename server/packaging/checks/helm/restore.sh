@@ -38,8 +38,11 @@ snapshots_restore() {
   eventually has_logged quoin-0 "$good"
   deploy quoin --set="backup.restore=$good"
   k delete --timeout=3m --ignore-not-found pod/quoin-0 >/dev/null
-  eventually has_logged quoin-0 "TOTAL KEYS"
+  eventually has_logged quoin-0 "is intact"
   k delete --timeout=3m --ignore-not-found pvc/data-quoin-0 pod/quoin-0 >/dev/null
+  eventually has_ready_pods quoin 1
+  k delete --timeout=3m pod/quoin-0 >/dev/null
+  eventually has_logged quoin-0 "restored here before"
   eventually has_ready_pods quoin 1
   refused "delete the claims data-quoin-1 data-quoin-2" deploy quoin --set=backup.restore=
   k delete --timeout=3m pvc/data-quoin-{1,2} >/dev/null
@@ -53,7 +56,6 @@ snapshots_restore() {
   deploy quoin --set=replicas=1
   settles quoin 1
   other_histories_stay
-  deploy quoin
   h uninstall quoin --wait
   k delete pvc/data-quoin-0 >/dev/null
   refused "the claim data-quoin-1" deploy quoin --set=replicas=1
@@ -94,7 +96,16 @@ other_histories_stay() {
   k delete configmap quoin-founded >/dev/null
   lose_volumes quoin-0
   settles quoin 1
+  deploy quoin
   only_new_snapshots_rotate "an empty start"
+
+  k delete configmap quoin-founded >/dev/null
+  k create job unguarded --from=cronjob/quoin-backup >/dev/null
+  k wait --timeout=3m --for=condition=Failed job/unguarded >/dev/null
+  has_logged job/unguarded "would start empty" >/dev/null
+  k delete job unguarded >/dev/null
+  deploy quoin
+  ok "the backup Job fails while the guard is missing"
 }
 
 # only_new_snapshots_rotate EVENT

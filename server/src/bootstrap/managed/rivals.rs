@@ -1,4 +1,4 @@
-//! Keeps a member unready while a larger cluster runs on the other hosts that it lists.
+//! Keeps a member from serving while a larger cluster runs on the other hosts that it lists.
 //!
 //! An operator who restores one host and then starts the others on their old volumes has
 //! two clusters, each with a quorum. A Service in front of all hosts would spread writes over both.
@@ -11,13 +11,10 @@ use futures_util::future::join_all;
 use quoin_base::config::{InitialMember, ServerConfig};
 use quoin_raft::transport::Transport;
 
-use crate::service::Context;
 use crate::service::enrolment_call::{Reply, Request};
+use crate::service::{Context, status};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The reason that the health checks give.
-pub(crate) const OUTNUMBERED: &str = "a larger cluster runs on the other hosts in \
-    --initial-cluster; empty the volumes of the one that you do not want, or correct the list";
 
 pub(crate) fn spawn_check(config: &ServerConfig, context: &Context, peers: Weak<dyn Transport>) {
     if !config.extended().manages_membership {
@@ -53,7 +50,10 @@ async fn look(listed: &[InitialMember], context: &Context, transport: &dyn Trans
     if answers.into_iter().filter(|it| *it).count() > members.len()
         && !context.is_outnumbered.swap(true, Ordering::Relaxed)
     {
-        tracing::error!("this member is not ready: {OUTNUMBERED}");
+        tracing::error!(
+            reason = status::outnumbered().message(),
+            "this member serves no keys"
+        );
     }
 }
 

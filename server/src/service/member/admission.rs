@@ -39,6 +39,10 @@ impl Context {
         }
         if !method.while_seeding {
             self.check_source_has_auth()?;
+            // An operator can still save the writes that this side has taken.
+            if self.is_outnumbered.load(Ordering::Relaxed) && !method.path.ends_with("/Snapshot") {
+                return Err(status::outnumbered());
+            }
         }
         if method.permission == Permission::Public || !self.auth.is_enforced() {
             return Ok(());
@@ -63,8 +67,16 @@ impl Context {
         self.closed_phase().is_none() && !self.moving.mark().has_way_back()
     }
 
+    /// The refusals above that no read shows, for the health checks.
+    pub(crate) fn check_may_serve(&self) -> Result<(), Status> {
+        match self.is_outnumbered.load(Ordering::Relaxed) {
+            true => Err(status::outnumbered()),
+            false => self.check_source_has_auth(),
+        }
+    }
+
     /// Fails if the operator has asked for authentication, and only the source could enable it.
-    pub(crate) fn check_source_has_auth(&self) -> Result<(), Status> {
+    fn check_source_has_auth(&self) -> Result<(), Status> {
         match self.requires_auth && !self.auth.is_enforced() && !self.has_own_users() {
             true => Err(status::source_lacks_auth()),
             false => Ok(()),

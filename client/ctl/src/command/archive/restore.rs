@@ -18,6 +18,11 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     let mut source = Source::of_argument(flags, "snapshot restore")?;
     let (target, is_json) = (moment::target(flags)?, connect::printer(flags)?.is_json()?);
     let member = new_member::Target::read(flags)?;
+    if flags.switch("once")? {
+        return Err(Failure::arguments(
+            "--once needs a file; make one with `quoinctl archive extract`",
+        ));
+    }
     if flags.switch("skip-hash-check")? {
         crate::complain("Warning: --skip-hash-check has no effect on an archive.");
     }

@@ -18,3 +18,8 @@ else
   echo "No snapshot is deleted: the proof needs 0.12.0 and a finalized upgrade."
 fi
 ls -l quoin-*.db
+if [ -n "${GUARD:-}" ] && [ -z "${ETCD_FORBID_EMPTY_CLUSTER:-}" ]; then
+  echo "The snapshot is saved, but after a disaster the members would start empty. Run:"
+  echo "kubectl create configmap $GUARD --from-literal=ETCD_FORBID_EMPTY_CLUSTER=true"
+  exit 3
+fi

@@ -36,24 +36,6 @@
   command: [sh, -c, "ls -l /backup && ls {{ $file }}"]
   volumeMounts:
     - {name: backup, mountPath: /backup, readOnly: true}
-# Reads the whole file with its key, while the operator still has the old volumes.
-- name: verify
-  {{- include "quoin.container" . | nindent 2 }}
-  command:
-    - quoinctl
-    - snapshot
-    - status
-    - {{ $file }}
-    - --write-out=table
-    {{- if .Values.encryption.existingSecret }}
-    - --encryption-key-file=/etc/quoin/encryption/key
-    {{- end }}
-  resources: {{- toYaml .Values.resources | nindent 4 }}
-  volumeMounts:
-    - {name: backup, mountPath: /backup, readOnly: true}
-    {{- if .Values.encryption.existingSecret }}
-    - {name: encryption, mountPath: /etc/quoin/encryption, readOnly: true}
-    {{- end }}
 - name: restore
   {{- include "quoin.container" . | nindent 2 }}
   command:
@@ -67,7 +49,8 @@
     - --initial-advertise-peer-urls={{ $url }}
     # The ids derive from the token, and no two restores may share them.
     - --initial-cluster-token=$(POD_UID)
-    - --bump-revision=1000000000
+    # A second restore of one file must not give out the revisions of the first again.
+    - --bump-revision={{ mul .Release.Revision 1000000000 }}
     - --mark-compacted
     {{- range $flag, $value := pick (.Values.flags | default dict) "backend-engine" "wal-dir" }}
     {{- if $value }}
@@ -78,6 +61,7 @@
     - --encryption-key-file=/etc/quoin/encryption/key
     {{- end }}
   env:
+    - {name: ETCDCTL_RESTORE_ONCE, value: "true"}
     - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
     - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
   resources: {{- toYaml .Values.resources | nindent 4 }}

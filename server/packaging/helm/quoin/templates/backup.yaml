@@ -15,6 +15,12 @@
     - rotate
     - {{ int .Values.backup.keep | quote }}
     - {{ include "quoin.backupSuffix" . | quote }}
+  {{- if and (include "quoin.waitsForSnapshot" .) (not .Values.portable) }}
+  env:
+    - {name: GUARD, value: {{ include "quoin.name" . }}-founded}
+  envFrom:
+    - configMapRef: {name: {{ include "quoin.name" . }}-founded, optional: true}
+  {{- end }}
   volumeMounts:
     - {name: backup, mountPath: /backup}
 {{- end }}
@@ -63,6 +69,11 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A retry would rotate another snapshot away.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: {containerName: rotate, operator: In, values: [3]}
       # `snapshot save` waits without end for a cluster that is down.
       activeDeadlineSeconds: 1800
       {{- /* Always the same file, so that interrupted runs leave one partial file at most. */}}
