@@ -135,6 +135,24 @@ impl Timeline {
         document::write(self.storage(), &self.document("superseded"), &epoch)
     }
 
+    /// The last timeline in this archive of the hosts with the fingerprint `site`, if they have
+    /// ever been superseded. Empty members know their hosts, but not their former cluster id.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn last_of_site(&self, site: u64) -> Result<Option<String>, Error> {
+        let id: Option<String> = document::read(self.storage(), &site_document(site))?;
+        Ok(id.filter(|id| is_id(id)))
+    }
+
+    /// Makes this timeline the last one of `site`.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_site(&self, site: u64) -> Result<(), Error> {
+        document::write(self.storage(), &site_document(site), &self.id())
+    }
+
     /// The lineage of the leader that wrote the objects of `epoch`.
     ///
     /// # Errors
@@ -205,6 +223,10 @@ impl Timeline {
     }
 }
 
+fn site_document(site: u64) -> String {
+    format!("site-{site:016x}.json")
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -222,6 +244,10 @@ mod tests {
             written.unwrap(),
             include_bytes!("../testdata/superseded.json")
         );
+        timeline.write_site(7).unwrap();
+        let written = document::read_bytes(timeline.storage(), "site-0000000000000007.json");
+        assert_eq!(written.unwrap(), include_bytes!("../testdata/site.json"));
+        assert_eq!(timeline.last_of_site(7).unwrap().unwrap(), timeline.id());
         for epoch in 1..=3 {
             timeline
                 .write_followed(Followed { until: None, epoch })

@@ -130,6 +130,9 @@ pub(super) fn prepare(
     let urls = texts(&config.advertise_peer_urls);
     let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
     archive.is_managed = config.extended().manages_membership;
+    archive.site = archive
+        .is_managed
+        .then(|| super::managed::restore_flags::site(config));
     archive.cannot_restore = archive.is_managed && !can_restore_log(config);
     if archive.cannot_restore {
         tracing::warn!(

@@ -180,17 +180,7 @@ async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
     } else {
         force(&standby, Verb::Promote).await;
         if takes_archive {
-            restart(&mut standby, &[&flag, "--archive-interval=200ms"]).await;
-            let list = format!("archive list {url}");
-            eventually(&standby, &list, "1000000007").await;
-            let listed = ctl(&standby, &list).unwrap();
-            let timelines = listed.lines().filter_map(|it| it.strip_prefix("Timeline "));
-            let newest = timelines.max().unwrap().split(' ').next().unwrap();
-            ctl(
-                &standby,
-                &format!("archive take-over {url} --timeline={newest}"),
-            )
-            .unwrap();
+            take_archive(&mut standby, &url, "1000000007").await;
         }
         source.start_all().unwrap();
     }
@@ -230,10 +220,32 @@ async fn supersede_and_lose(verb: Verb) {
             .ok_or("none")
     });
     let record = record.await.unwrap();
+    if verb == Verb::Promote {
+        take_archive(&mut standby, &url, "100000000").await;
+    }
     standby.kill_all().unwrap();
     lose_disk(&mut source, 0);
     source.start_all().unwrap();
     wait_logged(&source, "had left its writes to a standby").await;
     fs::remove_file(record).unwrap();
     source.wait_ready().await.unwrap();
+}
+
+/// Makes a promoted standby the owner of its source's archive, once that lists `revision`.
+async fn take_archive(standby: &mut Cluster, url: &str, revision: &str) {
+    restart(
+        standby,
+        &[&format!("--archive={url}"), "--archive-interval=200ms"],
+    )
+    .await;
+    let list = format!("archive list {url}");
+    eventually(standby, &list, revision).await;
+    let listed = ctl(standby, &list).unwrap();
+    let timelines = listed.lines().filter_map(|it| it.strip_prefix("Timeline "));
+    let newest = timelines.max().unwrap().split(' ').next().unwrap();
+    ctl(
+        standby,
+        &format!("archive take-over {url} --timeline={newest}"),
+    )
+    .unwrap();
 }

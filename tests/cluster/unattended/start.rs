@@ -168,8 +168,8 @@ async fn a_lone_member_does_not_serve_beside_a_larger_cluster_on_its_hosts() {
         .unwrap_err();
     assert!(refusal.message().contains("a larger cluster"), "{refusal}");
     (1..3).for_each(|member| lose_disk(&mut cluster, member));
-    start(&mut cluster, &[1, 2]).await;
     wait_readiness(&cluster, 0, "linearizable_read ok").await;
+    start(&mut cluster, &[1, 2]).await;
 }
 
 #[tokio::test]
@@ -195,5 +195,17 @@ async fn a_repeated_restore_changes_nothing_and_calls_only_a_whole_file_intact()
         fs::write(path("b"), bytes).unwrap();
         let refusal = restore("b").unwrap_err();
         assert_eq!(refusal.contains("is intact"), bytes == whole, "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn any_guarded_member_keeps_the_cluster_from_starting_empty() {
+    for guarded in 0..2 {
+        let mut cluster = Cluster::prepare(Options::new(2).flags([MANAGED])).unwrap();
+        cluster
+            .set_flags(guarded, &["--forbid-empty-cluster"])
+            .unwrap();
+        cluster.start_all().unwrap();
+        crate::managed::wait_logged(&cluster, "forbids a new cluster").await;
     }
 }

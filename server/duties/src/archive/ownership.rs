@@ -116,6 +116,7 @@ async fn look(
 ) -> Result<(Standing, String), Error> {
     // Only a leader with a quorum may give a sign of life.
     worker.member.gate.pass().await?;
+    standby::note_site(worker, timeline).await?;
     standby::note(worker, timeline).await?;
     let timeline = timeline.clone();
     worker

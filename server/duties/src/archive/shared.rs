@@ -56,6 +56,8 @@ pub struct Archive {
     pub(super) peer_urls: Vec<String>,
     /// This member has `--manage-membership`, and so may restore the archive.
     pub is_managed: bool,
+    /// For a managed member; see [`quoin_archive::Timeline::last_of_site`].
+    pub site: Option<u64>,
     /// This member's flags keep it from restoring itself.
     pub cannot_restore: bool,
 }
@@ -77,6 +79,7 @@ impl Archive {
             must_branch: must_branch.into(),
             peer_urls,
             is_managed: false,
+            site: None,
             cannot_restore: false,
         }
     }

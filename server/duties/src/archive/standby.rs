@@ -40,6 +40,23 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
         .await
 }
 
+/// In an archive that both sides share, the owner's timeline is soon the standby's. This record
+/// keeps the former primary's hosts from restoring that one, until they have a later timeline.
+pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
+    let (Some(site), timeline) = (worker.archive.site, timeline.clone()) else {
+        return Ok(());
+    };
+    let is_superseded = is_superseded(&worker.member.moving.mark());
+    let note = move |_| {
+        let last = timeline.last_of_site(site)?;
+        if last.map_or(is_superseded, |id| id != timeline.id()) {
+            timeline.write_site(site)?;
+        }
+        Ok(())
+    };
+    worker.run(note).await
+}
+
 /// Whether a standby of this cluster takes the writes, or may do so at any moment.
 fn is_superseded(moving: &MoveMark) -> bool {
     let mut standbys = moving.standbys.iter();

@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Heir, Owner, Parent, Storage};
+use quoin_archive::{Heir, Owner, Parent, Storage, Timeline};
 use quoin_base::config::ServerConfig;
 
 use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
@@ -148,6 +148,26 @@ impl History {
         };
         source.make(founder, changes)?;
         Ok(revision)
+    }
+
+    /// The timeline that shows that a standby has taken the writes over, from the owner or from the
+    /// hosts `site`. Blocks.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[doc(hidden)]
+    pub fn superseded(&self, site: u64) -> Result<Option<String>, quoin_archive::Error> {
+        let owner = &self.newest.timeline;
+        for id in owner
+            .last_of_site(site)?
+            .into_iter()
+            .chain([owner.id().to_owned()])
+        {
+            if Timeline::new(Arc::clone(&self.storage), &id).is_superseded()? {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.

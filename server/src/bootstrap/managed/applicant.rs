@@ -49,6 +49,7 @@ pub struct Applicant {
     listed: Vec<InitialMember>,
     settings: u64,
     veto: Option<String>,
+    is_guarded: bool,
     /// The only cluster that it may join.
     own_cluster_id: Option<u64>,
     /// See [`Reply::Empty`].
@@ -109,6 +110,7 @@ impl Applicant {
         listed.sort_by_cached_key(InitialMember::peer_url_texts);
         Arc::new(Self {
             own_cluster_id,
+            is_guarded: super::sources::is_guarded(config),
             id,
             name: config.name.clone(),
             token: config.initial_cluster_token.clone(),
@@ -178,7 +180,7 @@ impl Applicant {
         let mut promise = self.promise.lock();
         match Request::decode(request) {
             _ if promise.has_decided => {
-                Reply::Refused("it is starting, or restoring the archive; see its log".into())
+                Reply::Refused("it is starting, restoring, or cannot restore; see its log".into())
             }
             Ok(Request::Survey {
                 member_id,
@@ -197,10 +199,18 @@ impl Applicant {
     fn empty(&self) -> Reply {
         let called = || self.callers.lock().veto(Instant::now());
         let view = self.view.lock().clone();
+        // The founder has no view, and checks its own flag when it reads the archive.
+        let lacks_archive = self.founder_name() != self.name
+            && matches!(
+                view,
+                None | Some(ArchiveView::Nothing | ArchiveView::History { is_own: false, .. })
+            );
+        let guard =
+            (self.is_guarded && lacks_archive).then(|| super::sources::FORBIDDEN.to_owned());
         Reply::Empty {
             member_id: self.id,
             settings: self.settings,
-            veto: self.veto.clone().or_else(called),
+            veto: self.veto.clone().or(guard).or_else(called),
             archived: view.as_ref().map(Archived::of),
             view,
         }

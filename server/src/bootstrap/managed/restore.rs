@@ -12,12 +12,10 @@ use quoin_raft::Member;
 use super::applicant::Applicant;
 use super::archive_views::{Found, doubt, find, view_of};
 use super::directory::Directory;
-use super::sources::archives;
+use super::sources::{FORBIDDEN, archives, is_guarded};
 use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive has its \
-    data; restore a snapshot, or to start anew drop the flag (the chart's ConfigMap NAME-founded)";
 
 /// Makes the member from an archive, or returns false if the cluster is to start empty. Blocks.
 ///
@@ -45,17 +43,13 @@ pub(crate) fn restore(
              --follow to restore the archive, or give another --archive to follow again"
         ));
     }
-    let timeline = &history.newest.timeline;
-    if is_own
-        && timeline
-            .is_superseded()
-            .map_err(|error| failure(url, &error.into()))?
-    {
+    let superseded = || history.superseded(super::restore_flags::site(config));
+    if is_own && let Some(id) = superseded().map_err(|error| failure(url, &error.into()))? {
         return Err(format!(
-            "{url}: this cluster had left its writes to a standby, and would take writes beside \
-             it; follow that one with --follow and no --archive, or if it is lost too, delete the \
-             object {}/superseded.json",
-            timeline.id()
+            "{url}: this cluster had left its writes to a standby; follow that one with --follow \
+             and no --archive. If it is lost too, give a new --archive, and its archive as \
+             --restore-from. Only if it has none, give up its writes by deleting the object \
+             {id}/superseded.json"
         ));
     }
     let mut due = Instant::now();
@@ -93,7 +87,7 @@ fn choose<'a>(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<Option<Found<'a>>, String> {
-    let is_guarded = config.extended().forbids_empty_cluster;
+    let is_guarded = is_guarded(config);
     let Some((first, _)) = archives(config).next() else {
         return if is_guarded {
             Err(FORBIDDEN.into())

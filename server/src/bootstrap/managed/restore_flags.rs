@@ -27,6 +27,18 @@ pub(crate) fn fingerprint(config: &ServerConfig) -> u64 {
     }
 }
 
+/// Tells a primary's hosts from its standby's, which have other peer URLs or another token. Only
+/// the bootstrap member counts, so that scaling does not change it.
+pub(crate) fn site(config: &ServerConfig) -> u64 {
+    let hosts = config.initial_cluster.iter();
+    let first = hosts.map(config::InitialMember::peer_url_texts).min();
+    config::member_id(
+        &first.unwrap_or_default(),
+        &config.initial_cluster_token,
+        None,
+    )
+}
+
 /// Starts the comparisons, if this member restores by itself and checks its archive.
 pub(crate) fn spawn_check(
     config: &ServerConfig,

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_base::config::{InitialMember, ServerConfig};
-use quoin_raft::transport::Transport;
+use quoin_raft::{Member, ask_roster, transport::Transport};
 
-use crate::service::enrolment_call::{Reply, Request};
 use crate::service::{Context, status};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn spawn_check(config: &ServerConfig, context: &Context, peers: Weak<dyn Transport>) {
     if !config.extended().manages_membership {
@@ -40,15 +40,17 @@ async fn look(listed: &[InitialMember], context: &Context, transport: &dyn Trans
     };
     let strangers = Vec::from_iter(listed.iter().filter(is_stranger));
     // A joiner that replays the log has an old membership without itself.
-    let is_current = members.iter().any(|it| it.id == context.member_id);
-    if !is_current || strangers.len() <= members.len() {
+    let own = members.iter().find(|it| it.id == context.member_id);
+    let Some(own) = own.filter(|_| strangers.len() > members.len()) else {
         return context.is_outnumbered.store(false, Ordering::Relaxed);
-    }
-    let ask = |host| is_rival(host, context.cluster_id, transport);
+    };
+    let ask = |host| is_rival(host, context.cluster_id, own, transport);
     let answers = join_all(strangers.into_iter().map(ask)).await;
-    // Only a larger membership or a restart ends this, because a rival may just be down.
-    if answers.into_iter().filter(|it| *it).count() > members.len()
-        && !context.is_outnumbered.swap(true, Ordering::Relaxed)
+    let rivals_count = answers.into_iter().filter(|it| *it).count();
+    // In between nothing changes, so that the restart of one rival lets no write in.
+    if rivals_count == 0 {
+        context.is_outnumbered.store(false, Ordering::Relaxed);
+    } else if rivals_count > members.len() && !context.is_outnumbered.swap(true, Ordering::Relaxed)
     {
         tracing::error!(
             reason = status::outnumbered().message(),
@@ -57,15 +59,18 @@ async fn look(listed: &[InitialMember], context: &Context, transport: &dyn Trans
     }
 }
 
-/// A forced cluster keeps its id, and Raft finds that fork itself.
-async fn is_rival(host: &InitialMember, own_cluster_id: u64, transport: &dyn Transport) -> bool {
-    let survey = Request::Survey {
-        member_id: 0,
-        is_founder: false,
-    };
+/// Whether `host` is in another cluster that counts on this host too, unlike one that has only
+/// taken over freed hosts. A forced cluster keeps its id, and Raft finds that fork itself.
+async fn is_rival(
+    host: &InitialMember,
+    cluster_id: u64,
+    own: &Member,
+    transport: &dyn Transport,
+) -> bool {
     for url in &host.peer_urls {
-        if let Reply::Member { cluster_id, .. } = survey.send(transport, url.as_str()).await {
-            return cluster_id != own_cluster_id;
+        if let Ok(roster) = ask_roster(transport, url.as_str(), ROSTER_TIMEOUT).await {
+            let mut urls = roster.members.iter().flat_map(|it| &it.peer_urls);
+            return roster.cluster_id != cluster_id && urls.any(|it| own.peer_urls.contains(it));
         }
     }
     false

@@ -77,7 +77,9 @@ impl Context {
 
     /// Fails if the operator has asked for authentication, and only the source could enable it.
     fn check_source_has_auth(&self) -> Result<(), Status> {
-        match self.requires_auth && !self.auth.is_enforced() && !self.has_own_users() {
+        // A former primary has served before, so its operator has turned authentication off since.
+        let is_copy = || !self.has_own_users() && self.moving.mark().standbys.is_empty();
+        match self.requires_auth && !self.auth.is_enforced() && is_copy() {
             true => Err(status::source_lacks_auth()),
             false => Ok(()),
         }
