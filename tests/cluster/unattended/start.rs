@@ -188,6 +188,8 @@ async fn a_repeated_restore_changes_nothing_and_calls_only_a_whole_file_intact()
     };
     assert!(restore("a").unwrap().contains("restored snapshot"));
     assert!(restore("a").unwrap().contains("restored here before"));
+    let later = restore("a --bump-revision=9 --mark-compacted");
+    assert!(later.unwrap_err().contains("has other data"));
     let whole = fs::read(path("a")).unwrap();
     let mut flipped = whole.clone();
     flipped[memchr::memmem::find(&whole, b"qwertyuiop").unwrap()] ^= 1;

@@ -18,7 +18,7 @@ pub(crate) struct Target {
     data_directory: String,
     wal_directory: String,
     /// The revisions to skip, if the operator has chosen.
-    bump: Option<u64>,
+    pub(super) bump: Option<u64>,
     accepts_no_auth: bool,
     etcd_wal_directory: Option<PathBuf>,
     accepts_missing_writes: bool,

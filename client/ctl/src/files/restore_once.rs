@@ -9,7 +9,7 @@ use quoin_offline::HashCheck;
 use super::new_member::Target;
 use crate::failure::{Failure, STATUS_ERROR};
 
-/// In the data directory: the path of the file that it was restored from.
+/// In the data directory: the file that it was restored from, and the bump.
 const RECORD: &str = "restored-from";
 const RECORD_BYTES_MAX: u64 = 8192;
 
@@ -24,7 +24,7 @@ pub(crate) fn is_done(target: &Target, file: &Path, check: HashCheck) -> Result<
     let whole = format!("{} is intact, at revision {revision}", file.display());
     let recorded = File::open(directory.join(RECORD))
         .and_then(|it| io::read_to_string(it.take(RECORD_BYTES_MAX)));
-    if recorded.is_ok_and(|it| file == Path::new(&it)) {
+    if recorded.is_ok_and(|it| it == text_of(target, file)) {
         crate::complain(&format!("{whole}, and was restored here before."));
         return Ok(true);
     }
@@ -38,6 +38,11 @@ pub(crate) fn is_done(target: &Target, file: &Path, check: HashCheck) -> Result<
 /// Comes after the restore. Blocks.
 pub(crate) fn record(target: &Target, file: &Path) -> Result<(), Failure> {
     let path = target.data_directory().join(RECORD);
-    atomic_file::write(&path, file.as_os_str().as_encoded_bytes())
+    atomic_file::write(&path, text_of(target, file).as_bytes())
         .map_err(|error| Failure::new(STATUS_ERROR, format!("{}: {error}", path.display())))
+}
+
+/// A later restore of the same file has another bump, because it must skip the first's revisions.
+fn text_of(target: &Target, file: &Path) -> String {
+    format!("{}\n{}\n", file.display(), target.bump.unwrap_or(0))
 }

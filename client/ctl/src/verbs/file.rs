@@ -45,7 +45,7 @@ pub(crate) fn snapshot() -> Command {
             .arg(
                 switch(
                     "once",
-                    "succeed if this flag has restored the same file there before",
+                    "succeed if this flag has made the same restore there before",
                 )
                 .env("ETCDCTL_RESTORE_ONCE"),
             )

@@ -49,8 +49,15 @@
     - --initial-advertise-peer-urls={{ $url }}
     # The ids derive from the token, and no two restores may share them.
     - --initial-cluster-token=$(POD_UID)
-    # A second restore of one file must not give out the revisions of the first again.
-    - --bump-revision={{ mul .Release.Revision 1000000000 }}
+    {{- /*
+    A second restore must not give out the revisions of the first again, so the bump grows faster
+    than a cluster writes. Without `lookup`, as under Argo CD, each rendering must be the same.
+    */}}
+    {{- $bump := 1000000000 }}
+    {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quoin.backupClaim" .) }}
+    {{- $bump = sub (now | unixEpoch | int64) 1790000000 | mul 100000 | max $bump }}
+    {{- end }}
+    - --bump-revision={{ $bump }}
     - --mark-compacted
     {{- range $flag, $value := pick (.Values.flags | default dict) "backend-engine" "wal-dir" }}
     {{- if $value }}
