@@ -36,12 +36,14 @@ snapshots_restore() {
 
   deploy quoin --set=backup.restore=mistyped.db
   eventually has_logged quoin-0 "$good"
+  eventually deploy quoin --set=backup.restore= --dry-run=server
   deploy quoin --set="backup.restore=$good"
   k delete --timeout=3m --ignore-not-found pod/quoin-0 >/dev/null
   eventually has_logged quoin-0 "is intact"
   k delete --timeout=3m --ignore-not-found pvc/data-quoin-0 pod/quoin-0 >/dev/null
   eventually has_ready_pods quoin 1
   k delete --timeout=3m pod/quoin-0 >/dev/null
+  refused "a second cluster" deploy quoin --set=backup.restore=
   eventually has_logged quoin-0 "restored here before"
   eventually has_ready_pods quoin 1
   refused "delete the claims data-quoin-1 data-quoin-2" deploy quoin --set=backup.restore=

@@ -3,14 +3,18 @@
 {{- $namespace := .Release.Namespace }}
 {{- $running := lookup "apps/v1" "StatefulSet" $namespace $name }}
 {{- $lone := dig "metadata" "annotations" "quoin/lone-pod" "" $running }}
-{{- /* A forced Pod takes writes before it is ready. A restore may still be abandoned then. */}}
-{{- $isForced := toJson $running.spec | contains "--force-new-cluster=" }}
 
 {{- if include "quoin.lonePod" . }}
-{{- else if and $lone (or ($running.status).readyReplicas $isForced) }}
-{{- with without (include "quoin.existingClaims" . | splitList " ") "" (print "data-" $lone) }}
-{{- fail (printf "old volumes would form a second cluster beside %s; once it is ready, delete the claims %s"
-  $lone (join " " .)) }}
+{{- else if $lone }}
+{{- /* The Pod may have taken writes, unless its restore has failed or has not begun. */}}
+{{- $pod := lookup "v1" "Pod" $namespace $lone }}
+{{- $hasFailed := ($pod.status).initContainerStatuses | toJson | regexMatch `"exitCode":[1-9]` }}
+{{- $isOld := and $pod (not (toJson $pod.spec | contains "--initial-cluster-state=existing")) }}
+{{- $others := without (include "quoin.existingClaims" . | splitList " ") "" (print "data-" $lone) }}
+{{- if and $others (not $isOld) (or ($running.status).readyReplicas (not $hasFailed)) }}
+{{- fail (print "old volumes could form a second cluster beside " $lone ". Only once it is ready, "
+  "delete the claims " (join " " $others) ". If it cannot start, name another Pod or file, or use "
+  "helm rollback") }}
 {{- end }}
 {{- else if and (not $running) (not (include "quoin.existingClaims" .)) }}
 {{- range untilStep (int .Values.replicas) 9 1 }}
