@@ -390,7 +390,7 @@ pub struct MoveStatusResponse {
     /// When the way back closes; 0 if it is not open.
     #[prost(int64, tag = "11")]
     pub way_back_until: i64,
-    /// Revisions that etcd made after the cutover, and that this cluster does not have.
+    /// Revisions that etcd made after the cut, and that this cluster does not have.
     #[prost(int64, tag = "12")]
     pub stray_revisions: i64,
     /// The long work under way, with its progress; may be empty.
@@ -422,7 +422,17 @@ pub struct MoveRequest {
 }
 /// Nested message and enum types in `MoveRequest`.
 pub mod move_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Verb {
         /// Checks for a cut, or for the way back once the cluster is open. Changes nothing.
@@ -491,7 +501,17 @@ pub struct Finding {
 }
 /// Nested message and enum types in `Finding`.
 pub mod finding {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Ok = 0,
@@ -774,10 +794,10 @@ pub mod quoin_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Calls that etcd does not have. Ranges are as in etcd's API: an empty range_end means one key, and
     /// "\0" every key from `key` on. Times are milliseconds since 1970. All reads but Top are linearizable.
     #[derive(Debug, Clone)]
@@ -807,13 +827,14 @@ pub mod quoin_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             QuoinClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -852,15 +873,22 @@ pub mod quoin_client {
         pub async fn history(
             &mut self,
             request: impl tonic::IntoRequest<super::HistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/History");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Quoin", "History"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "History"));
             self.inner.unary(req, path, codec).await
         }
         /// The keys whose value or lease differs between two revisions. Needs read permission on the range.
@@ -868,27 +896,40 @@ pub mod quoin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DiffRequest>,
         ) -> std::result::Result<tonic::Response<super::DiffResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Diff");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Quoin", "Diff"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Diff"));
             self.inner.unary(req, path, codec).await
         }
         /// The revision that the store had at a time. Needs a user.
         pub async fn revision_at(
             &mut self,
             request: impl tonic::IntoRequest<super::RevisionAtRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevisionAtResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RevisionAtResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/RevisionAt");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Quoin/RevisionAt",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quoinapipb.Quoin", "RevisionAt"));
@@ -899,14 +940,18 @@ pub mod quoin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RevertRequest>,
         ) -> std::result::Result<tonic::Response<super::RevertResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Revert");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Quoin", "Revert"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Revert"));
             self.inner.unary(req, path, codec).await
         }
         /// One level of the keys as a tree, or a search in their names. Needs read permission on the prefix.
@@ -914,14 +959,18 @@ pub mod quoin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListRequest>,
         ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/List");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Quoin", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "List"));
             self.inner.unary(req, path, codec).await
         }
         /// The load of the last five seconds, from every member. Needs the role root.
@@ -929,14 +978,18 @@ pub mod quoin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::TopRequest>,
         ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Top");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Quoin", "Top"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Top"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -949,10 +1002,10 @@ pub mod topology_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// What a member measures of its network and its disk.
     #[derive(Debug, Clone)]
     pub struct TopologyClient<T> {
@@ -981,13 +1034,14 @@ pub mod topology_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TopologyClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1027,14 +1081,20 @@ pub mod topology_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LinksRequest>,
         ) -> std::result::Result<tonic::Response<super::LinksResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Topology/Links");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Topology/Links",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Topology", "Links"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Topology", "Links"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1047,11 +1107,11 @@ pub mod move_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
-    /// Online migration from etcd, and standby clusters. Any member passes these calls to its leader, but for Feed.
+    use tonic::codegen::http::Uri;
+    /// A live move from etcd, and standbys. Any member passes these calls to its leader, but for Feed.
     #[derive(Debug, Clone)]
     pub struct MoveClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1071,18 +1131,22 @@ pub mod move_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> MoveClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MoveClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             MoveClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1121,16 +1185,22 @@ pub mod move_client {
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::MoveStatusResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::MoveStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Status");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Move", "Status"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Status"));
             self.inner.unary(req, path, codec).await
         }
         /// Runs one verb to its end, also if the caller leaves. Needs the role root.
@@ -1138,14 +1208,18 @@ pub mod move_client {
             &mut self,
             request: impl tonic::IntoRequest<super::MoveRequest>,
         ) -> std::result::Result<tonic::Response<super::MoveResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Act");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Move", "Act"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Act"));
             self.inner.unary(req, path, codec).await
         }
         /// For a standby: every change after a revision. Needs the role root.
@@ -1156,29 +1230,40 @@ pub mod move_client {
             tonic::Response<tonic::codec::Streaming<super::FeedResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Feed");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Move", "Feed"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Feed"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// For a standby: reports its committed phase, which fences or releases its source. Needs the role root.
         pub async fn announce(
             &mut self,
             request: impl tonic::IntoRequest<super::AnnounceRequest>,
-        ) -> std::result::Result<tonic::Response<super::AnnounceResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Announce");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Move", "Announce"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Announce"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1191,10 +1276,10 @@ pub mod upgrade_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The last step of an upgrade. Until it is taken, members can return to the earlier release. Both calls need the role root.
     #[derive(Debug, Clone)]
     pub struct UpgradeClient<T> {
@@ -1223,13 +1308,14 @@ pub mod upgrade_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             UpgradeClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1268,28 +1354,46 @@ pub mod upgrade_client {
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::UpgradeStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpgradeStatusResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpgradeStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Upgrade/Status");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Upgrade/Status",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Upgrade", "Status"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Upgrade", "Status"));
             self.inner.unary(req, path, codec).await
         }
         /// Turns on the formats of this release, for good. Refused unless every member is ready. A repeated call succeeds.
         pub async fn finalize(
             &mut self,
             request: impl tonic::IntoRequest<super::FinalizeRequest>,
-        ) -> std::result::Result<tonic::Response<super::FinalizeResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::FinalizeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Upgrade/Finalize");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Upgrade/Finalize",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quoinapipb.Upgrade", "Finalize"));
@@ -1305,10 +1409,10 @@ pub mod ancestry_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Tells copies of this cluster's data from those of another history with the same cluster id, such as a clone's.
     #[derive(Debug, Clone)]
     pub struct AncestryClient<T> {
@@ -1337,13 +1441,14 @@ pub mod ancestry_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AncestryClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1382,15 +1487,24 @@ pub mod ancestry_client {
         pub async fn check(
             &mut self,
             request: impl tonic::IntoRequest<super::AncestryRequest>,
-        ) -> std::result::Result<tonic::Response<super::AncestryResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AncestryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::ClientCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Ancestry/Check");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Ancestry/Check",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("quoinapipb.Ancestry", "Check"));
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Ancestry", "Check"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -223,7 +223,8 @@ impl Timeline {
     }
 }
 
-fn site_document(site: u64) -> String {
+/// The name of the object behind [`Timeline::last_of_site`].
+pub fn site_document(site: u64) -> String {
     format!("site-{site:016x}.json")
 }
 

@@ -219,9 +219,15 @@ async fn supersede_and_lose(verb: Verb) {
             .find(|it| it.ends_with("superseded.json"))
             .ok_or("none")
     });
-    let record = record.await.unwrap();
+    let mut record = record.await.unwrap();
     if verb == Verb::Promote {
         take_archive(&mut standby, &url, "100000000").await;
+        source.kill_all().unwrap();
+        fs::remove_dir_all(record.parent().unwrap()).unwrap();
+        let mut files = files_under(archive.path()).into_iter();
+        record = files
+            .find(|it| it.to_string_lossy().contains("/site-"))
+            .unwrap();
     }
     standby.kill_all().unwrap();
     lose_disk(&mut source, 0);

@@ -7,7 +7,7 @@ pub mod quoin_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with QuoinServer.
@@ -17,12 +17,18 @@ pub mod quoin_server {
         async fn history(
             &self,
             request: tonic::Request<crate::quoinapipb::HistoryRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::HistoryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::HistoryResponse>,
+            tonic::Status,
+        >;
         /// The keys whose value or lease differs between two revisions. Needs read permission on the range.
         async fn diff(
             &self,
             request: tonic::Request<crate::quoinapipb::DiffRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::DiffResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::DiffResponse>,
+            tonic::Status,
+        >;
         /// The revision that the store had at a time. Needs a user.
         async fn revision_at(
             &self,
@@ -35,17 +41,26 @@ pub mod quoin_server {
         async fn revert(
             &self,
             request: tonic::Request<crate::quoinapipb::RevertRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::RevertResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::RevertResponse>,
+            tonic::Status,
+        >;
         /// One level of the keys as a tree, or a search in their names. Needs read permission on the prefix.
         async fn list(
             &self,
             request: tonic::Request<crate::quoinapipb::ListRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::ListResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::ListResponse>,
+            tonic::Status,
+        >;
         /// The load of the last five seconds, from every member. Needs the role root.
         async fn top(
             &self,
             request: tonic::Request<crate::quoinapipb::TopRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::TopResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::TopResponse>,
+            tonic::Status,
+        >;
     }
     /// Calls that etcd does not have. Ranges are as in etcd's API: an empty range_end means one key, and
     /// "\0" every key from `key` on. Times are milliseconds since 1970. All reads but Top are linearizable.
@@ -70,7 +85,10 @@ pub mod quoin_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -125,15 +143,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/History" => {
                     #[allow(non_camel_case_types)]
                     struct HistorySvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::HistoryRequest> for HistorySvc<T> {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::HistoryRequest>
+                    for HistorySvc<T> {
                         type Response = crate::quoinapipb::HistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::HistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Quoin>::history(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -162,15 +188,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/Diff" => {
                     #[allow(non_camel_case_types)]
                     struct DiffSvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::DiffRequest> for DiffSvc<T> {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::DiffRequest>
+                    for DiffSvc<T> {
                         type Response = crate::quoinapipb::DiffResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::DiffRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Quoin>::diff(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::diff(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -199,18 +233,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/RevisionAt" => {
                     #[allow(non_camel_case_types)]
                     struct RevisionAtSvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::RevisionAtRequest>
-                        for RevisionAtSvc<T>
-                    {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::RevisionAtRequest>
+                    for RevisionAtSvc<T> {
                         type Response = crate::quoinapipb::RevisionAtResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::RevisionAtRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Quoin>::revision_at(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::revision_at(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -239,15 +278,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/Revert" => {
                     #[allow(non_camel_case_types)]
                     struct RevertSvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::RevertRequest> for RevertSvc<T> {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::RevertRequest>
+                    for RevertSvc<T> {
                         type Response = crate::quoinapipb::RevertResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::RevertRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Quoin>::revert(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::revert(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -276,15 +323,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::ListRequest> for ListSvc<T> {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::ListRequest>
+                    for ListSvc<T> {
                         type Response = crate::quoinapipb::ListResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::ListRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Quoin>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -313,15 +368,23 @@ pub mod quoin_server {
                 "/quoinapipb.Quoin/Top" => {
                     #[allow(non_camel_case_types)]
                     struct TopSvc<T: Quoin>(pub Arc<T>);
-                    impl<T: Quoin> tonic::server::UnaryService<crate::quoinapipb::TopRequest> for TopSvc<T> {
+                    impl<
+                        T: Quoin,
+                    > tonic::server::UnaryService<crate::quoinapipb::TopRequest>
+                    for TopSvc<T> {
                         type Response = crate::quoinapipb::TopResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::TopRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Quoin>::top(&inner, request).await };
+                            let fut = async move {
+                                <T as Quoin>::top(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -347,19 +410,25 @@ pub mod quoin_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -389,7 +458,7 @@ pub mod topology_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TopologyServer.
@@ -399,7 +468,10 @@ pub mod topology_server {
         async fn links(
             &self,
             request: tonic::Request<crate::quoinapipb::LinksRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::LinksResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::LinksResponse>,
+            tonic::Status,
+        >;
     }
     /// What a member measures of its network and its disk.
     #[derive(Debug)]
@@ -423,7 +495,10 @@ pub mod topology_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -478,15 +553,23 @@ pub mod topology_server {
                 "/quoinapipb.Topology/Links" => {
                     #[allow(non_camel_case_types)]
                     struct LinksSvc<T: Topology>(pub Arc<T>);
-                    impl<T: Topology> tonic::server::UnaryService<crate::quoinapipb::LinksRequest> for LinksSvc<T> {
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<crate::quoinapipb::LinksRequest>
+                    for LinksSvc<T> {
                         type Response = crate::quoinapipb::LinksResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::LinksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Topology>::links(&inner, request).await };
+                            let fut = async move {
+                                <T as Topology>::links(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -512,19 +595,25 @@ pub mod topology_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -554,7 +643,7 @@ pub mod move_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MoveServer.
@@ -572,11 +661,18 @@ pub mod move_server {
         async fn act(
             &self,
             request: tonic::Request<crate::quoinapipb::MoveRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::MoveResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::MoveResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Feed method.
         type FeedStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::quoinapipb::FeedResponse, tonic::Status>,
-            > + std::marker::Send
+                Item = std::result::Result<
+                    crate::quoinapipb::FeedResponse,
+                    tonic::Status,
+                >,
+            >
+            + std::marker::Send
             + 'static;
         /// For a standby: every change after a revision. Needs the role root.
         async fn feed(
@@ -587,9 +683,12 @@ pub mod move_server {
         async fn announce(
             &self,
             request: tonic::Request<crate::quoinapipb::AnnounceRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::AnnounceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::AnnounceResponse>,
+            tonic::Status,
+        >;
     }
-    /// Online migration from etcd, and standby clusters. Any member passes these calls to its leader, but for Feed.
+    /// A live move from etcd, and standbys. Any member passes these calls to its leader, but for Feed.
     #[derive(Debug)]
     pub struct MoveServer<T> {
         inner: Arc<T>,
@@ -611,7 +710,10 @@ pub mod move_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -666,15 +768,23 @@ pub mod move_server {
                 "/quoinapipb.Move/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Move>(pub Arc<T>);
-                    impl<T: Move> tonic::server::UnaryService<crate::quoinapipb::MoveStatusRequest> for StatusSvc<T> {
+                    impl<
+                        T: Move,
+                    > tonic::server::UnaryService<crate::quoinapipb::MoveStatusRequest>
+                    for StatusSvc<T> {
                         type Response = crate::quoinapipb::MoveStatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::MoveStatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Move>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Move>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -703,15 +813,23 @@ pub mod move_server {
                 "/quoinapipb.Move/Act" => {
                     #[allow(non_camel_case_types)]
                     struct ActSvc<T: Move>(pub Arc<T>);
-                    impl<T: Move> tonic::server::UnaryService<crate::quoinapipb::MoveRequest> for ActSvc<T> {
+                    impl<
+                        T: Move,
+                    > tonic::server::UnaryService<crate::quoinapipb::MoveRequest>
+                    for ActSvc<T> {
                         type Response = crate::quoinapipb::MoveResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::MoveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Move>::act(&inner, request).await };
+                            let fut = async move {
+                                <T as Move>::act(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -740,20 +858,25 @@ pub mod move_server {
                 "/quoinapipb.Move/Feed" => {
                     #[allow(non_camel_case_types)]
                     struct FeedSvc<T: Move>(pub Arc<T>);
-                    impl<T: Move>
-                        tonic::server::ServerStreamingService<crate::quoinapipb::FeedRequest>
-                        for FeedSvc<T>
-                    {
+                    impl<
+                        T: Move,
+                    > tonic::server::ServerStreamingService<
+                        crate::quoinapipb::FeedRequest,
+                    > for FeedSvc<T> {
                         type Response = crate::quoinapipb::FeedResponse;
                         type ResponseStream = T::FeedStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::FeedRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Move>::feed(&inner, request).await };
+                            let fut = async move {
+                                <T as Move>::feed(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -782,15 +905,23 @@ pub mod move_server {
                 "/quoinapipb.Move/Announce" => {
                     #[allow(non_camel_case_types)]
                     struct AnnounceSvc<T: Move>(pub Arc<T>);
-                    impl<T: Move> tonic::server::UnaryService<crate::quoinapipb::AnnounceRequest> for AnnounceSvc<T> {
+                    impl<
+                        T: Move,
+                    > tonic::server::UnaryService<crate::quoinapipb::AnnounceRequest>
+                    for AnnounceSvc<T> {
                         type Response = crate::quoinapipb::AnnounceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::AnnounceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Move>::announce(&inner, request).await };
+                            let fut = async move {
+                                <T as Move>::announce(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -816,19 +947,25 @@ pub mod move_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -858,7 +995,7 @@ pub mod upgrade_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with UpgradeServer.
@@ -876,7 +1013,10 @@ pub mod upgrade_server {
         async fn finalize(
             &self,
             request: tonic::Request<crate::quoinapipb::FinalizeRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::FinalizeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::FinalizeResponse>,
+            tonic::Status,
+        >;
     }
     /// The last step of an upgrade. Until it is taken, members can return to the earlier release. Both calls need the role root.
     #[derive(Debug)]
@@ -900,7 +1040,10 @@ pub mod upgrade_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -955,18 +1098,26 @@ pub mod upgrade_server {
                 "/quoinapipb.Upgrade/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Upgrade>(pub Arc<T>);
-                    impl<T: Upgrade>
-                        tonic::server::UnaryService<crate::quoinapipb::UpgradeStatusRequest>
-                        for StatusSvc<T>
-                    {
+                    impl<
+                        T: Upgrade,
+                    > tonic::server::UnaryService<
+                        crate::quoinapipb::UpgradeStatusRequest,
+                    > for StatusSvc<T> {
                         type Response = crate::quoinapipb::UpgradeStatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<crate::quoinapipb::UpgradeStatusRequest>,
+                            request: tonic::Request<
+                                crate::quoinapipb::UpgradeStatusRequest,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Upgrade>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Upgrade>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -995,18 +1146,23 @@ pub mod upgrade_server {
                 "/quoinapipb.Upgrade/Finalize" => {
                     #[allow(non_camel_case_types)]
                     struct FinalizeSvc<T: Upgrade>(pub Arc<T>);
-                    impl<T: Upgrade> tonic::server::UnaryService<crate::quoinapipb::FinalizeRequest>
-                        for FinalizeSvc<T>
-                    {
+                    impl<
+                        T: Upgrade,
+                    > tonic::server::UnaryService<crate::quoinapipb::FinalizeRequest>
+                    for FinalizeSvc<T> {
                         type Response = crate::quoinapipb::FinalizeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::FinalizeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Upgrade>::finalize(&inner, request).await };
+                            let fut = async move {
+                                <T as Upgrade>::finalize(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1032,19 +1188,25 @@ pub mod upgrade_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1074,7 +1236,7 @@ pub mod ancestry_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AncestryServer.
@@ -1084,7 +1246,10 @@ pub mod ancestry_server {
         async fn check(
             &self,
             request: tonic::Request<crate::quoinapipb::AncestryRequest>,
-        ) -> std::result::Result<tonic::Response<crate::quoinapipb::AncestryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<crate::quoinapipb::AncestryResponse>,
+            tonic::Status,
+        >;
     }
     /// Tells copies of this cluster's data from those of another history with the same cluster id, such as a clone's.
     #[derive(Debug)]
@@ -1108,7 +1273,10 @@ pub mod ancestry_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1163,18 +1331,23 @@ pub mod ancestry_server {
                 "/quoinapipb.Ancestry/Check" => {
                     #[allow(non_camel_case_types)]
                     struct CheckSvc<T: Ancestry>(pub Arc<T>);
-                    impl<T: Ancestry>
-                        tonic::server::UnaryService<crate::quoinapipb::AncestryRequest>
-                        for CheckSvc<T>
-                    {
+                    impl<
+                        T: Ancestry,
+                    > tonic::server::UnaryService<crate::quoinapipb::AncestryRequest>
+                    for CheckSvc<T> {
                         type Response = crate::quoinapipb::AncestryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<crate::quoinapipb::AncestryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Ancestry>::check(&inner, request).await };
+                            let fut = async move {
+                                <T as Ancestry>::check(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1200,19 +1373,25 @@ pub mod ancestry_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Heir, Owner, Parent, Storage, Timeline};
+use quoin_archive::{Heir, Owner, Parent, Storage, Timeline, site_document};
 use quoin_base::config::ServerConfig;
 
 use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
@@ -150,7 +150,7 @@ impl History {
         Ok(revision)
     }
 
-    /// The timeline that shows that a standby has taken the writes over, from the owner or from the
+    /// The object that shows that a standby has taken the writes over, from the owner or from the
     /// hosts `site`. Blocks.
     ///
     /// # Errors
@@ -163,8 +163,13 @@ impl History {
             .into_iter()
             .chain([owner.id().to_owned()])
         {
-            if Timeline::new(Arc::clone(&self.storage), &id).is_superseded()? {
-                return Ok(Some(id));
+            let timeline = Timeline::new(Arc::clone(&self.storage), &id);
+            if timeline.is_superseded()? {
+                return Ok(Some(format!("{id}/superseded.json")));
+            }
+            // Operators delete the folders of former owners.
+            if id != owner.id() && timeline.head()?.is_none() {
+                return Ok(Some(site_document(site)));
             }
         }
         Ok(None)

@@ -56,6 +56,8 @@ pub struct Applicant {
     pub(super) view: Mutex<Option<ArchiveView>>,
     /// The same of the other founders of the last decision, with their names.
     pub(super) views_of_peers: Mutex<Vec<(String, ArchiveView)>>,
+    /// One of the founders of the last decision has `--forbid-empty-cluster`.
+    pub(super) is_any_guarded: Mutex<bool>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,
@@ -110,7 +112,9 @@ impl Applicant {
         listed.sort_by_cached_key(InitialMember::peer_url_texts);
         Arc::new(Self {
             own_cluster_id,
-            is_guarded: super::sources::is_guarded(config),
+            // A cluster that follows another does not stay empty.
+            is_guarded: config.extended().forbids_empty_cluster
+                && config.extended().follow.is_none(),
             id,
             name: config.name.clone(),
             token: config.initial_cluster_token.clone(),
@@ -119,6 +123,7 @@ impl Applicant {
             veto: veto.map(str::to_owned),
             view: Mutex::default(),
             views_of_peers: Mutex::default(),
+            is_any_guarded: Mutex::default(),
             promise: Mutex::default(),
             // After a silent crash, a peer probes within one election timeout, and dials again
             // only when its old connection has been silent for more than two.
@@ -199,18 +204,11 @@ impl Applicant {
     fn empty(&self) -> Reply {
         let called = || self.callers.lock().veto(Instant::now());
         let view = self.view.lock().clone();
-        // The founder has no view, and checks its own flag when it reads the archive.
-        let lacks_archive = self.founder_name() != self.name
-            && matches!(
-                view,
-                None | Some(ArchiveView::Nothing | ArchiveView::History { is_own: false, .. })
-            );
-        let guard =
-            (self.is_guarded && lacks_archive).then(|| super::sources::FORBIDDEN.to_owned());
         Reply::Empty {
             member_id: self.id,
             settings: self.settings,
-            veto: self.veto.clone().or(guard).or_else(called),
+            veto: self.veto.clone().or_else(called),
+            is_guarded: self.is_guarded,
             archived: view.as_ref().map(Archived::of),
             view,
         }
@@ -253,6 +251,16 @@ impl Applicant {
         if self.founders(&self.survey(transport).await)? != founders {
             return Err("a member has changed its disk during the survey".into());
         }
+        let is_guarded = |it: &Surveyed<'_>| {
+            matches!(
+                it.reply,
+                Reply::Empty {
+                    is_guarded: true,
+                    ..
+                }
+            )
+        };
+        *self.is_any_guarded.lock() = survey.iter().any(is_guarded);
         let views = survey.into_iter().filter_map(|peer| match peer.reply {
             Reply::Empty { view, archived, .. } if peer.member.name != self.name => {
                 let view = view.or_else(|| archived.map(Archived::into_view));

@@ -30,6 +30,7 @@ fn empty(member_id: u64, settings: u64) -> Reply {
         member_id,
         settings,
         veto: None,
+        is_guarded: false,
         view: None,
         archived: None,
     }

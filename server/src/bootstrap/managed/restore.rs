@@ -12,10 +12,13 @@ use quoin_raft::Member;
 use super::applicant::Applicant;
 use super::archive_views::{Found, doubt, find, view_of};
 use super::directory::Directory;
-use super::sources::{FORBIDDEN, archives, is_guarded};
+use super::sources::archives;
 use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive has its \
+    data; restore a snapshot, or to start anew or from --restore-from, drop the flag on all \
+    members (the chart's ConfigMap NAME-founded)";
 
 /// Makes the member from an archive, or returns false if the cluster is to start empty. Blocks.
 ///
@@ -39,17 +42,19 @@ pub(crate) fn restore(
     if config.extended().follow.is_some() {
         // A restored cluster takes writes at once, and the followed one may still do so.
         return Err(format!(
-            "{url} has a history, and it is unknown whether the followed cluster is newer; remove \
-             --follow to restore the archive, or give another --archive to follow again"
+            "{url} has a history, and it is unknown whether the followed cluster is newer; give \
+             another --archive to follow again, or if that cluster is gone for good, remove \
+             --follow to restore the archive"
         ));
     }
     let superseded = || history.superseded(super::restore_flags::site(config));
-    if is_own && let Some(id) = superseded().map_err(|error| failure(url, &error.into()))? {
+    if is_own && let Some(object) = superseded().map_err(|error| failure(url, &error.into()))? {
         return Err(format!(
             "{url}: this cluster had left its writes to a standby; follow that one with --follow \
-             and no --archive. If it is lost too, give a new --archive, and its archive as \
+             and no --archive. If it is lost too, restore only one of the two: for this \
+             one, give a new --archive, and the other's as \
              --restore-from. Only if it has none, give up its writes by deleting the object \
-             {id}/superseded.json"
+             {object}"
         ));
     }
     let mut due = Instant::now();
@@ -87,7 +92,7 @@ fn choose<'a>(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<Option<Found<'a>>, String> {
-    let is_guarded = is_guarded(config);
+    let is_guarded = *applicant.is_any_guarded.lock();
     let Some((first, _)) = archives(config).next() else {
         return if is_guarded {
             Err(FORBIDDEN.into())

@@ -12,13 +12,3 @@ pub(super) fn archives(config: &ServerConfig) -> impl Iterator<Item = (&ArchiveU
 pub(super) fn archive_urls(config: &ServerConfig) -> impl Iterator<Item = String> {
     archives(config).map(|(url, _)| url.to_string().trim_end_matches('/').to_owned())
 }
-
-/// A cluster that follows another does not stay empty.
-pub(super) fn is_guarded(config: &ServerConfig) -> bool {
-    config.extended().forbids_empty_cluster && config.extended().follow.is_none()
-}
-
-/// Why a guarded member waits.
-pub(super) const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive \
-    has its data; restore a snapshot, or to start anew or from --restore-from, drop the flag (the \
-    chart's ConfigMap NAME-founded)";

@@ -43,6 +43,9 @@ pub(crate) enum Reply {
         settings: u64,
         /// Its reason to forbid a new cluster.
         veto: Option<String>,
+        /// It allows a new cluster only from `--archive`; absent before 0.12.0.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_guarded: bool,
         /// What it would restore; `None` without an archive, or from a release before 0.8.3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         view: Option<ArchiveView>,
