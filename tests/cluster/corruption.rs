@@ -134,7 +134,7 @@ async fn a_damaged_head_of_the_log_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_damaged_end_of_the_log_counts_as_an_unfinished_write() {
+async fn a_damaged_end_of_the_log_counts_as_an_unfinished_write_unless_it_was_synced() {
     let mut cluster = stopped_member(&[]).await;
     let path = cluster
         .member(0)
@@ -144,6 +144,11 @@ async fn a_damaged_end_of_the_log_counts_as_an_unfinished_write() {
     let mut bytes = fs::read(&path).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[end] ^= 0x10;
+    fs::write(&path, &bytes).unwrap();
+    assert_refused(&mut cluster, &path).await;
+    cluster.kill(0).unwrap();
+    // Without the watermark, as after a crash in that write.
+    bytes[44..4096].fill(0);
     fs::write(&path, bytes).unwrap();
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();

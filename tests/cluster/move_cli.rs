@@ -235,7 +235,7 @@ async fn a_promotion_ends_a_cut_that_waits_for_a_lost_source() {
 
     source.kill(0).unwrap();
     says(&standby, "move promote", 1, &["give --yes"]);
-    says(&standby, "move cut --yes", 1, &["another command"]);
+    says(&standby, "move cut --yes", 1, &["another verb"]);
     let promoted = wait::until("a promotion", moving::DEADLINE, async || {
         match finish(&mut command(&aimed_at(&standby, "move promote --yes")), "") {
             (0, ..) => Ok(()),
@@ -359,7 +359,7 @@ async fn a_verb_outlasts_the_timeout_and_is_not_repeated_after_a_lost_answer() {
         &standby,
         "move cut --yes",
         1,
-        &["Error: rpc error", "another command"],
+        &["Error: rpc error", "another verb"],
     );
     says(&standby, "move abort", 0, &["Phase: following"]);
     ends(cut, 1, "move cut failed").await;

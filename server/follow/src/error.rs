@@ -104,14 +104,13 @@ pub enum Error {
     Superseded,
     #[error("ended by `quoinctl move {0}`")]
     EndedBy(&'static str),
-    #[error("another command is running; wait for it, or run `quoinctl move abort`")]
+    #[error("another verb is under way; wait for it, or run `quoinctl move abort`")]
     Busy,
     #[error("this cluster has no whole copy of its own source yet")]
     NoCopy,
     #[error(
-        "this cluster was restored or founded anew since the standby copied it, so the \
-         standby may have writes that it lacks; promote the standby, or save its \
-         snapshot and start it again from empty data directories"
+        "this cluster was restored or founded anew since the standby copied it; start the \
+         standby again from empty data directories, or promote it"
     )]
     Refounded,
     #[error(

@@ -287,13 +287,17 @@ fn a_log_whose_copy_was_broken_off_proves_nothing() {
     let plan = || Plan::make(&sources, root.path(), &mut |_| {}).unwrap();
     assert!(plan().verdict().is_complete());
     let path = root.path().join("data/member/wal/0000000000000001.wal");
-    let segment = fs::read(&path).unwrap();
+    let mut segment = fs::read(&path).unwrap();
     let end = segment.iter().rposition(|byte| *byte != 0).unwrap();
-    fs::write(&path, &segment[..(end + 1).next_multiple_of(8) + 8]).unwrap();
-    let cut = plan();
-    assert!(!cut.verdict().is_complete());
-    let damage = cut.reports().next().unwrap().damage.join("; ");
-    assert!(damage.contains("like an unfinished copy"), "{damage}");
+    for reason in ["was truncated", "like an unfinished copy"] {
+        fs::write(&path, &segment[..(end + 1).next_multiple_of(8) + 8]).unwrap();
+        let cut = plan();
+        assert!(!cut.verdict().is_complete());
+        let damage = cut.reports().next().unwrap().damage.join("; ");
+        assert!(damage.contains(reason), "{damage}");
+        // Releases before 0.12.0 wrote no watermark.
+        segment[44..4096].fill(0);
+    }
 }
 
 #[test]

@@ -131,15 +131,14 @@ mod tests {
             (
                 of_leader(&Error::Busy),
                 Reason::MoveBusy,
-                "another command",
+                "another verb",
                 "",
             ),
             (
                 of_leader(&Error::Refounded),
                 Reason::Refounded,
-                "this cluster was restored or founded anew since the standby copied it, so the \
-                 standby may have writes that it lacks; promote the standby, or save its \
-                 snapshot and start it again from empty data directories",
+                "this cluster was restored or founded anew since the standby copied it; start the \
+                 standby again from empty data directories, or promote it",
                 "",
             ),
             (
