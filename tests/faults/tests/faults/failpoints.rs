@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use quoin_faults::failpoints::{Deed, all_cases, run, sample};
+use quoin_faults::failpoints::{Case, Deed, all_cases, run, sample};
 
 /// The cases that have failed in a long run.
 const FAILED_ONCE: [(&str, Deed); 6] = [
@@ -22,7 +22,17 @@ async fn members_survive_what_happens_at_failpoints() {
     assert_eq!(cases.len(), FAILED_ONCE.len());
     cases.extend(sample(all_cases(), 1, 3));
     cases.extend(sample(all_cases(), fresh, 3));
-    let outcomes = run(&cases, "sled", |_| {}).await;
+    // sled keeps no block file, so its members never come to those points.
+    let (of_redb, of_sled): (Vec<Case>, Vec<Case>) = cases
+        .iter()
+        .partition(|case| case.point.name.starts_with("backend-blocks-"));
+    for (cases, engine) in [(of_sled, "sled"), (of_redb, "redb")] {
+        assert_survived(&cases, engine).await;
+    }
+}
+
+async fn assert_survived(cases: &[Case], engine: &str) {
+    let outcomes = run(cases, engine, |_| {}).await;
     assert_eq!(outcomes.len(), cases.len());
     for outcome in outcomes {
         let (case, played) = (outcome.case, outcome.played);
@@ -30,7 +40,7 @@ async fn members_survive_what_happens_at_failpoints() {
         assert!(
             played.is_ok(),
             "{case}: {played:?}; again: \
-             faults failpoints --engine sled --points {name} --deeds {deed}"
+             faults failpoints --engine {engine} --points {name} --deeds {deed}"
         );
     }
 }

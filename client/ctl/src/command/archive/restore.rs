@@ -18,14 +18,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     let mut source = Source::of_argument(flags, "snapshot restore")?;
     let (target, is_json) = (moment::target(flags)?, connect::printer(flags)?.is_json()?);
     let member = new_member::Target::read(flags)?;
-    if flags.switch("once")? {
-        return Err(Failure::arguments(
-            "--once needs a file; make one with `quoinctl archive extract`",
-        ));
-    }
-    if flags.switch("skip-hash-check")? {
-        crate::complain("Warning: --skip-hash-check has no effect on an archive.");
-    }
+    check_flags_for_files(flags)?;
     let (takes_over, url) = (flags.switch("take-over")?, source.word());
     let (point, is_heir) = aside(move || {
         let founder = member.founder()?;
@@ -100,6 +93,18 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         position_text(point.position),
     );
     output::write(text.as_bytes())
+}
+
+fn check_flags_for_files(flags: Flags<'_>) -> Result<(), Failure> {
+    if flags.switch("once")? {
+        return Err(Failure::arguments(
+            "--once needs a file; make one with `quoinctl archive extract`",
+        ));
+    }
+    if flags.switch("skip-hash-check")? {
+        crate::complain("Warning: --skip-hash-check has no effect on an archive.");
+    }
+    Ok(())
 }
 
 fn tell_ownership(is_heir: bool, url: &str) {
