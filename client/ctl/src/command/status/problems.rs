@@ -161,10 +161,7 @@ impl Findings {
         // The metrics show this also where the member has refused the login.
         if answer.is_quarantined() && !survey.is_stranger(member) {
             let id = answer.metrics.member_id().unwrap_or(id);
-            let next = format!(
-                "read its log, and run 'quoinctl member repair {id:x}' with all members in \
-                 --endpoints"
-            );
+            let next = repair_advice(survey, id);
             self.add(
                 "quarantined",
                 format!("{name} is quarantined, and serves no keys"),
@@ -207,7 +204,7 @@ impl Findings {
             self.add(
                 "not-serving",
                 problem,
-                "read its log; it may still be catching up",
+                "read its log, and ask its /readyz?verbose for the reason",
             );
         }
     }
@@ -433,6 +430,19 @@ impl Findings {
             );
         }
     }
+}
+
+/// A repair copies the leader's state, so it needs one member that can read its own.
+fn repair_advice(survey: &Survey, id: u64) -> String {
+    let is_damaged =
+        |it: &Answer| it.is_quarantined() || it.metrics.is_set("quoin_backend_damaged");
+    let mut answers = survey.voters().map(|it| it.answer.as_ref()).peekable();
+    if answers.peek().is_some() && answers.all(|it| it.is_some_and(is_damaged)) {
+        return "no voter has a sound copy to repair it from; keep the data directories, and \
+                restore a backup"
+            .to_owned();
+    }
+    format!("read its log, and run 'quoinctl member repair {id:x}' with all members in --endpoints")
 }
 
 fn cause(member: &Member) -> String {

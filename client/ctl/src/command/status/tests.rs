@@ -215,3 +215,15 @@ fn a_given_page_replaces_none_and_shows_a_lost_quorum_without_a_login() {
         assert_eq!(problems::of(&survey)[0].kind, kind);
     }
 }
+
+#[test]
+fn a_repair_is_advised_only_beside_a_sound_member() {
+    for (is_damaged, advice) in [(0, "member repair"), (1, "restore a backup")] {
+        let other = serving(&format!("quoin_backend_damaged {is_damaged}"));
+        let survey = Survey {
+            members: vec![serving("quoin_state_digest_quarantined 1"), other],
+            ..Survey::default()
+        };
+        assert!(problems::of(&survey)[0].next.contains(advice));
+    }
+}
