@@ -281,7 +281,7 @@ async fn open_and_start(
         &mixed_up::members(&identity, &stores),
     );
     let core = plan.assemble(&config, &stores, &node, peers.clone(), source);
-    super::managed::rivals::spawn_check(&config, &core.context, peers.clone());
+    super::managed::rivals::begin_checks(&config, &core.context, peers.clone()).await;
     super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone(), peers);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.context.tasks.spawn_until_stopped("file check", files);

@@ -61,8 +61,10 @@ async fn check_list(listed: Vec<InitialMember>, is_managed: bool, context: Conte
     let (mut reported, mut last_former, mut equal_count) = (String::new(), String::new(), 0);
     loop {
         tokio::time::sleep(LIST_CHECK_INTERVAL).await;
-        let mut members = context.cluster.members(context.node.membership());
-        let former = former_members(if is_managed { &listed } else { &[] }, &members);
+        let membership = context.node.membership();
+        let former = strangers(if is_managed { &listed } else { &[] }, &membership);
+        let former = Vec::from_iter(former.iter().map(|it| it.name.as_str())).join(",");
+        let mut members = context.cluster.members(membership);
         // A member that is being replaced is missing for a moment.
         equal_count = if former == last_former {
             equal_count + 1
@@ -93,15 +95,17 @@ async fn check_list(listed: Vec<InitialMember>, is_managed: bool, context: Conte
     }
 }
 
-/// The names in `listed` whose URLs none of `members` has.
-fn former_members(listed: &[InitialMember], members: &[Member]) -> String {
-    let is_member = |host: &InitialMember| {
+/// The hosts in `listed` whose URLs none of `members` has.
+pub(super) fn strangers<'a>(
+    listed: &'a [InitialMember],
+    members: &[quoin_raft::Member],
+) -> Vec<&'a InitialMember> {
+    let is_stranger = |host: &&InitialMember| {
         let urls = host.peer_url_texts();
-        let has_url = |member: &Member| member.peer_urls.iter().any(|url| urls.contains(url));
-        members.iter().any(has_url)
+        let mut known = members.iter().flat_map(|it| &it.peer_urls);
+        !known.any(|url| urls.contains(url))
     };
-    let former = listed.iter().filter(|host| !is_member(host));
-    Vec::from_iter(former.map(|it| it.name.as_str())).join(",")
+    listed.iter().filter(is_stranger).collect()
 }
 
 #[cfg(test)]

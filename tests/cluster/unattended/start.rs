@@ -159,14 +159,17 @@ async fn a_lone_member_does_not_serve_beside_a_larger_cluster_on_its_hosts() {
     cluster.set_flags(0, &[MANAGED]).unwrap();
     start(&mut cluster, &[1, 2]).await;
     cluster.start_member(0).unwrap();
+    let refused = wait::until("the refusal", wait::DEADLINE, async || {
+        let put = cluster.kv(0).unwrap().put(put_request("k", "v")).await;
+        let refusal = put.expect_err("a write before the first look");
+        refusal
+            .message()
+            .contains("a larger cluster")
+            .then_some(())
+            .ok_or(refusal)
+    });
+    refused.await.unwrap();
     wait_readiness(&cluster, 0, "a larger cluster").await;
-    let refusal = cluster
-        .kv(0)
-        .unwrap()
-        .put(put_request("k", "v"))
-        .await
-        .unwrap_err();
-    assert!(refusal.message().contains("a larger cluster"), "{refusal}");
     (1..3).for_each(|member| lose_disk(&mut cluster, member));
     wait_readiness(&cluster, 0, "linearizable_read ok").await;
     start(&mut cluster, &[1, 2]).await;

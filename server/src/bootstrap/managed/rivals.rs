@@ -11,40 +11,44 @@ use futures_util::future::join_all;
 use quoin_base::config::{InitialMember, ServerConfig};
 use quoin_raft::{Member, ask_roster, transport::Transport};
 
+use crate::bootstrap::voters::strangers;
 use crate::service::{Context, status};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) fn spawn_check(config: &ServerConfig, context: &Context, peers: Weak<dyn Transport>) {
+/// Returns after the first look, so that a restart of the smaller side lets no write in.
+pub(crate) async fn begin_checks(
+    config: &ServerConfig,
+    context: &Context,
+    peers: Weak<dyn Transport>,
+) {
     if !config.extended().manages_membership {
         return;
     }
     let (tasks, context) = (&context.tasks, context.clone());
     let listed = config.initial_cluster.clone();
+    look(&listed, &context, &peers).await;
     tasks.spawn_until_stopped("rival check", async move {
-        while let Some(transport) = peers.upgrade() {
-            look(&listed, &context, &*transport).await;
-            drop(transport);
+        loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
+            look(&listed, &context, &peers).await;
         }
     });
 }
 
-async fn look(listed: &[InitialMember], context: &Context, transport: &dyn Transport) {
-    let members = context.node.membership();
-    let is_stranger = |host: &&InitialMember| {
-        let urls = host.peer_url_texts();
-        let mut known = members.iter().flat_map(|it| &it.peer_urls);
-        !known.any(|url| urls.contains(url))
+async fn look(listed: &[InitialMember], context: &Context, peers: &Weak<dyn Transport>) {
+    let Some(transport) = peers.upgrade() else {
+        return;
     };
-    let strangers = Vec::from_iter(listed.iter().filter(is_stranger));
+    let members = context.node.membership();
+    let strangers = strangers(listed, &members);
     // A joiner that replays the log has an old membership without itself.
     let own = members.iter().find(|it| it.id == context.member_id);
     let Some(own) = own.filter(|_| strangers.len() > members.len()) else {
         return context.is_outnumbered.store(false, Ordering::Relaxed);
     };
-    let ask = |host| is_rival(host, context.cluster_id, own, transport);
+    let ask = |host| is_rival(host, context.cluster_id, own, &*transport);
     let answers = join_all(strangers.into_iter().map(ask)).await;
     let rivals_count = answers.into_iter().filter(|it| *it).count();
     // In between nothing changes, so that the restart of one rival lets no write in.
