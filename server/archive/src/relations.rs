@@ -136,7 +136,7 @@ impl Timeline {
     }
 
     /// The last timeline in this archive of the hosts with the fingerprint `site`, if they have
-    /// ever been superseded. Empty members know their hosts, but not their former cluster id.
+    /// ever had a standby. Empty members know their hosts, but not their former cluster id.
     ///
     /// # Errors
     /// The storage failed.

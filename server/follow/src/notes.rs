@@ -32,6 +32,8 @@ pub(crate) enum Note {
     Drill = 6,
     /// The source's last change of users, as `TERM.NONCE.REVISION INDEX`.
     UsersPoint = 7,
+    /// Not empty from a promotion until the old source is deposed, or the operator gives it up.
+    Undeposed = 8,
 }
 
 impl Note {
@@ -45,7 +47,7 @@ impl Note {
             Self::SourceEpoch | Self::UsersPoint => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
-            Self::KeptRevision | Self::Drill => {
+            Self::KeptRevision | Self::Drill | Self::Undeposed => {
                 format!("{} ", mark.cuts_count + u64::from(mark.follows()))
             }
             Self::SourceTimeline => format!("{} ", mark.source.instance),
@@ -75,6 +77,10 @@ impl Note {
             name: self.subject(&local.mark()) + text,
             client_urls: Vec::new(),
         }
+    }
+
+    pub(crate) async fn set(self, local: &Local, is_set: bool) -> Result<()> {
+        self.write(local, if is_set { "yes" } else { "" }).await
     }
 
     /// Commits `text`, unless the note has it already.

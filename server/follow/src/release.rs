@@ -82,6 +82,9 @@ async fn release(session: &Session) -> Result<()> {
             }
         }
     };
+    if session.mark().is_promoted && !is_drill(session) {
+        Note::Undeposed.set(session, is_split).await?;
+    }
     (!is_split).then_some(()).ok_or(Error::NotDeposed)
 }
 
@@ -102,8 +105,8 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
     Ok(reply.phase() == MovePhase::Deposed)
 }
 
-async fn is_source_open(session: &Session) -> Result<bool> {
-    takes_writes(session, &*session.link()?.source_or_successor().await?).await
+pub(crate) async fn is_source_open(local: &Local) -> Result<bool> {
+    takes_writes(local, &*local.link()?.source_or_successor().await?).await
 }
 
 /// Whether `cluster` takes writes, or gets them from a third one.

@@ -8,6 +8,8 @@ use crate::{inbound::old_copy, notes::Note};
 
 const LOST_SOURCE: &str =
     "correct the problem; if the source is lost for good, run `quoinctl move promote`";
+const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
+    restores its archive; give --follow again, or dismantle it and run `quoinctl move finish`";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
@@ -59,7 +61,11 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
 
 fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     let lasting = if local.link.is_none() && mark.takes_writes() {
-        String::new()
+        // A cut that follows a failed promotion has the note too.
+        match mark.is_promoted && Note::Undeposed.is_set(local) {
+            true => UNDEPOSED.to_owned(),
+            false => String::new(),
+        }
     } else if stray_revisions(local, mark) > 0 && mark.problem.is_empty() {
         format!(
             "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix '' \

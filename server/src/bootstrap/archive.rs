@@ -129,11 +129,9 @@ pub(super) fn prepare(
     store.start_journal(target.journal_bytes);
     let urls = texts(&config.advertise_peer_urls);
     let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
-    archive.is_managed = config.extended().manages_membership;
-    archive.site = archive
-        .is_managed
-        .then(|| super::managed::restore_flags::site(config));
-    archive.cannot_restore = archive.is_managed && !can_restore_log(config);
+    let is_managed = config.extended().manages_membership;
+    archive.site = is_managed.then(|| super::managed::restore_flags::site(config));
+    archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {
         tracing::warn!(
             "this member could not restore itself from the archive; give it a --wal-dir that \

@@ -1,6 +1,10 @@
 //! A standby keeps a copy that can be promoted, whatever becomes of its source.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use quoin_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
@@ -153,20 +157,12 @@ async fn a_standby_keeps_the_writes_that_its_source_has_lost() {
 
 #[tokio::test]
 async fn a_source_that_restores_itself_is_deposed() {
-    tokio::join!(
-        restore_and_promote(false, false),
-        restore_and_promote(true, false),
-        restore_and_promote(false, true)
-    );
+    tokio::join!(restore_and_promote(false), restore_and_promote(true));
 }
 
-async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
+async fn restore_and_promote(is_restored_first: bool) {
     let archive = tempfile::tempdir().unwrap();
-    let url = format!("file://{}", archive.path().display());
-    let flag = format!("--archive={url}");
-    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
-    let (mut source, mut standby) = pair(options, 1).await;
-    eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    let (mut source, standby, _) = pair_with_archive(archive.path()).await;
     put(&source, 0, "k", "v").await;
     assert_same(&source, &standby).await;
     source.kill_all().unwrap();
@@ -179,9 +175,6 @@ async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
         assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);
     } else {
         force(&standby, Verb::Promote).await;
-        if takes_archive {
-            take_archive(&mut standby, &url, "1000000007").await;
-        }
         source.start_all().unwrap();
     }
     let deposed = moving::wait_phase(&source, MovePhase::Deposed);
@@ -201,11 +194,7 @@ async fn a_source_that_has_left_its_writes_to_its_standby_does_not_restore_itsel
 
 async fn supersede_and_lose(verb: Verb) {
     let archive = tempfile::tempdir().unwrap();
-    let url = format!("file://{}", archive.path().display());
-    let flag = format!("--archive={url}");
-    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
-    let (mut source, mut standby) = pair(options, 1).await;
-    eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    let (mut source, mut standby, url) = pair_with_archive(archive.path()).await;
     if verb == Verb::Promote {
         source.kill_all().unwrap();
     }
@@ -213,21 +202,12 @@ async fn supersede_and_lose(verb: Verb) {
     if verb == Verb::Promote {
         source.start_all().unwrap();
     }
-    let record = wait::until("the record", wait::DEADLINE, async || {
-        let mut files = files_under(archive.path()).into_iter();
-        files
-            .find(|it| it.ends_with("superseded.json"))
-            .ok_or("none")
-    });
-    let mut record = record.await.unwrap();
+    let mut record = wait_object(archive.path(), "/superseded.json").await;
     if verb == Verb::Promote {
         take_archive(&mut standby, &url, "100000000").await;
         source.kill_all().unwrap();
         fs::remove_dir_all(record.parent().unwrap()).unwrap();
-        let mut files = files_under(archive.path()).into_iter();
-        record = files
-            .find(|it| it.to_string_lossy().contains("/site-"))
-            .unwrap();
+        record = wait_object(archive.path(), "/site-").await;
     }
     standby.kill_all().unwrap();
     lose_disk(&mut source, 0);
@@ -235,6 +215,66 @@ async fn supersede_and_lose(verb: Verb) {
     wait_logged(&source, "had left its writes to a standby").await;
     fs::remove_file(record).unwrap();
     source.wait_ready().await.unwrap();
+}
+
+#[tokio::test]
+async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_timeline() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut source, mut standby, url) = pair_with_archive(archive.path()).await;
+    let record = wait_object(archive.path(), "/site-").await;
+    lose_disk(&mut source, 0);
+    force(&standby, Verb::Promote).await;
+    take_archive(&mut standby, &url, "100000000").await;
+    source.start_all().unwrap();
+    wait_logged(&source, "had left its writes to a standby").await;
+    fs::remove_file(record).unwrap();
+    moving::wait_phase(&source, MovePhase::Deposed)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_promoted_cluster_without_follow_reports_a_source_that_it_never_deposed() {
+    for is_deposed in [false, true] {
+        let (mut source, mut standby) = pair(Options::new(1), 1).await;
+        source.kill_all().unwrap();
+        force(&standby, Verb::Promote).await;
+        restart(&mut standby, &["--follow=", "--follow-user="]).await;
+        problem(&standby, "never deposed").await;
+        assert!(ctl(&standby, "status").is_err());
+        if is_deposed {
+            restart(&mut standby, &[]).await;
+            problem(&standby, "does not know yet").await;
+            source.start_all().unwrap();
+            let calm = moving::wait_status(&standby, "no problem", |it| it.problem.is_empty());
+            calm.await.unwrap();
+        } else {
+            ctl(&standby, "move finish --yes").unwrap();
+        }
+        restart(&mut standby, &["--follow=", "--follow-user="]).await;
+        assert_eq!(moving::status(&standby, 0).await.unwrap().problem, "");
+    }
+}
+
+/// A managed source with a base in `archive`, its standby, and the archive's URL.
+async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, String) {
+    let url = format!("file://{}", archive.display());
+    let flag = format!("--archive={url}");
+    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
+    let (source, standby) = pair(options, 1).await;
+    eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    (source, standby, url)
+}
+
+async fn wait_object(archive: &Path, name: &str) -> PathBuf {
+    let is_named = |path: &str| path.contains(name) && path.ends_with(".json");
+    let found = wait::until(name, wait::DEADLINE, async || {
+        let mut files = files_under(archive).into_iter();
+        files
+            .find(|it| is_named(&it.to_string_lossy()))
+            .ok_or("none")
+    });
+    found.await.unwrap()
 }
 
 /// Makes a promoted standby the owner of its source's archive, once that lists `revision`.

@@ -62,7 +62,7 @@ pub(crate) fn command() -> Command {
             ),
         leaf(
             "finish",
-            "End the migration and close the rollback window",
+            "Close a migration's rollback window, or give up the old primary after a failover",
             "",
         )
         .arg(yes()),

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
+use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
@@ -72,7 +73,8 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
     loop {
         worker.settled_chain().await;
-        let epoch = member.moving.mark().epoch;
+        let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
+        let recorded = stage(&member.moving.mark());
         let looked = async {
             let (standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
@@ -92,7 +94,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         tokio::select! {
             biased;
             () = sleep(period(worker)) => {}
-            () = member.moving.wait_for(|mark| mark.epoch != epoch) => {}
+            () = member.moving.wait_for(|mark| stage(mark) != recorded) => {}
         }
     }
 }

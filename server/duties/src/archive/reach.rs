@@ -42,7 +42,11 @@ impl Attempt {
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let (mut misses_count, mut attempt) = (0_u32, Attempt::None);
-    while let Some(check_interval) = archive.config.check_interval.filter(|_| archive.is_managed) {
+    while let Some(check_interval) = archive
+        .config
+        .check_interval
+        .filter(|_| archive.is_managed())
+    {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
         let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;

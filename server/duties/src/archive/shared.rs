@@ -54,8 +54,6 @@ pub struct Archive {
     pub(super) must_branch: AtomicBool,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
-    /// This member has `--manage-membership`, and so may restore the archive.
-    pub is_managed: bool,
     /// For a managed member; see [`quoin_archive::Timeline::last_of_site`].
     pub site: Option<u64>,
     /// This member's flags keep it from restoring itself.
@@ -78,10 +76,14 @@ impl Archive {
             wake: Notify::new(),
             must_branch: must_branch.into(),
             peer_urls,
-            is_managed: false,
             site: None,
             cannot_restore: false,
         }
+    }
+
+    /// Whether this member has `--manage-membership`, and so may restore the archive.
+    pub fn is_managed(&self) -> bool {
+        self.site.is_some()
     }
 
     pub(super) fn now(&self) -> i64 {

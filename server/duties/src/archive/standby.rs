@@ -42,14 +42,15 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
 
 /// In an archive that both sides share, the owner's timeline is soon the standby's. This record
 /// keeps the former primary's hosts from restoring that one, until they have a later timeline.
+/// The leader writes it as soon as it has a standby, because it may be lost before the promotion.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
     let (Some(site), timeline) = (worker.archive.site, timeline.clone()) else {
         return Ok(());
     };
-    let is_superseded = is_superseded(&worker.member.moving.mark());
+    let has_standby = !worker.member.moving.mark().standbys.is_empty();
     let note = move |_| {
         let last = timeline.last_of_site(site)?;
-        if last.map_or(is_superseded, |id| id != timeline.id()) {
+        if last.map_or(has_standby, |id| id != timeline.id()) {
             timeline.write_site(site)?;
         }
         Ok(())

@@ -38,7 +38,7 @@ impl Verb {
         let session = &guarding.session;
         let etcd = session.link()?.shared().await?;
         if !is_rehearsal {
-            Note::RollbackBegun.write(session, "yes").await?;
+            Note::RollbackBegun.set(session, true).await?;
         }
         self.check_alarms(&etcd).await?;
         self.check_clients(&etcd, None).await?;

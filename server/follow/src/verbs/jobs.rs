@@ -144,6 +144,7 @@ impl Verb {
                 return self.promote().await;
             }
             (Finish, Open) if mark.is_of_etcd() => return self.finish().await,
+            (Finish, Open) if mark.is_promoted => return self.give_up_source().await,
             (Abort, Seeding | Following | Cutting) => return self.await_settled().await,
             (Abort, Fenced | Deposed) => return self.reopen().await,
             (Abort, Open | Returning) if !self.response.findings.is_empty() => {

@@ -9,7 +9,7 @@ use super::verb::Verb;
 use crate::error::{Error, Result};
 use crate::inbound::{is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, source::Prefer};
+use crate::{notes::Note, release::is_source_open, source::Prefer};
 
 /// More revisions than a source makes in a day at 10,000 a second.
 const BUMP_REVISION: u32 = 1_000_000_000;
@@ -76,9 +76,9 @@ impl Verb {
             if local.phase() == MovePhase::Seeding {
                 old_copy::restore(&local, bump).await?;
             }
-            Note::Drill
-                .write(&local, if local.link.is_none() { "yes" } else { "" })
-                .await?;
+            Note::Drill.set(&local, local.link.is_none()).await?;
+            let deposes = local.link.is_some() && !local.mark().is_of_etcd();
+            Note::Undeposed.set(&local, deposes).await?;
             local.commit(MoveStep::Promote(bump)).await?;
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
@@ -145,6 +145,10 @@ impl Verb {
             Kind::Warning,
             "the source, or a cluster that it follows, may still take writes; stop it if you can",
         );
+        if self.local.link.is_none() {
+            let text = "without --follow this is a drill, which never deposes the source";
+            self.note(Kind::Warning, text);
+        }
         Ok(())
     }
 
@@ -158,6 +162,20 @@ impl Verb {
             self.local.commit(MoveStep::Reopen(())).await?;
             self.note(Kind::Ok, "this cluster takes writes again");
         }
+        Ok(())
+    }
+
+    /// Takes the operator's word that the source of a promoted cluster will not return.
+    pub(super) async fn give_up_source(&mut self) -> Result<()> {
+        let is_open = timeout(SUCCESSOR_TIMEOUT, is_source_open(&self.local)).await;
+        if matches!(is_open, Ok(Ok(true))) {
+            return Err(Error::NotDeposed);
+        }
+        Note::Undeposed.set(&self.local, false).await?;
+        self.note(
+            Kind::Ok,
+            "the failover is complete, and this cluster needs no --follow",
+        );
         Ok(())
     }
 

@@ -168,11 +168,26 @@ impl History {
                 return Ok(Some(format!("{id}/superseded.json")));
             }
             // Operators delete the folders of former owners.
-            if id != owner.id() && timeline.head()?.is_none() {
+            if id != owner.id()
+                && (timeline.head()?.is_none() || self.has_passed_to_standby(&id)?)
+            {
                 return Ok(Some(site_document(site)));
             }
         }
         Ok(None)
+    }
+
+    /// Whether a former standby has owned the archive since the timeline `id`. Blocks.
+    fn has_passed_to_standby(&self, id: &str) -> Result<bool, quoin_archive::Error> {
+        let line = Owner::read(&*self.storage)?.unwrap_or_default().line;
+        for later in line.iter().skip_while(|it| *it != id).skip(1) {
+            let later = Timeline::new(Arc::clone(&self.storage), later);
+            // A deleted folder may have been the standby's.
+            if later.followed()?.is_some_and(|it| it.until.is_some()) || later.head()?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.

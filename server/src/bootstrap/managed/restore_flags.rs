@@ -48,7 +48,7 @@ pub(crate) fn spawn_check(
 ) {
     let settings = config.extended().archive.as_ref();
     let settings = settings.filter(|it| it.check_interval.is_some());
-    let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed)) else {
+    let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed())) else {
         return;
     };
     let (own, pause) = (fingerprint(config), settings.interval * PAUSE_INTERVALS);

@@ -28,12 +28,12 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
             "--reverse-replication needs a --way-back above 0",
         ));
     }
-    let question = match question(verb, replicates) {
+    let client = connect::client(flags, Patience::Short).await?;
+    let status = status::ask(&client).await?;
+    let question = match question(verb, replicates, status.source_kind()) {
         Some(question) if !flags.switch("yes")? => Some(question),
         _ => None,
     };
-    let client = connect::client(flags, Patience::Short).await?;
-    let status = status::ask(&client).await?;
     let preview = match verb {
         Verb::Promote => Some(MoveRequest {
             force: false,
@@ -130,7 +130,7 @@ fn count(flags: Flags<'_>, name: &str, unit: Duration) -> Result<u32, Failure> {
     })
 }
 
-fn question(verb: Verb, replicates: bool) -> Option<&'static str> {
+fn question(verb: Verb, replicates: bool, source: SourceKind) -> Option<&'static str> {
     match verb {
         Verb::Rehearse | Verb::Abort => None,
         Verb::Cut if replicates => {
@@ -140,7 +140,10 @@ fn question(verb: Verb, replicates: bool) -> Option<&'static str> {
         Verb::Back => {
             Some("Only this cluster may write to etcd meanwhile. Return the writes to etcd?")
         }
-        Verb::Finish => Some("Close the way back to etcd for good?"),
+        Verb::Finish if source == SourceKind::Quoin => {
+            Some("Is the old primary dismantled, so that it can never start again?")
+        }
+        Verb::Finish => Some("Give up the rollback to etcd for good?"),
         Verb::Promote => Some("Accept that loss and take writes here?"),
     }
 }
