@@ -6,9 +6,9 @@ check_licenses() {
   (cd "$root" && cargo deny --locked check licenses sources bans)
 }
 
-# The README's block of shell commands with this number.
-readme_block() {
-  awk -v n="$1" '/^```/ { inside = /sh$/ && ++seen == n; next } inside' "$root/README.md"
+# block PAGE N: the page's block of shell commands with this number.
+block() {
+  awk -v n="$2" '/^```/ { inside = /sh$/ && ++seen == n; next } inside' "$root/$1"
 }
 
 check_readme() {
@@ -21,27 +21,39 @@ check_readme() {
 first_command() {
   SECONDS=0
   cd clone || exit
-  env -u CARGO_TARGET_DIR sh -ec "$(readme_block 1)" >../local.log &
+  env -u CARGO_TARGET_DIR sh -ec "$(block README.md 1)" >../local.log &
   until grep -qs Ctrl-C ../local.log; do
     kill -0 $! || fail "the first command has ended: $(cat ../local.log)"
     sleep 1
   done
-  same "the second block" $'OK\nhello\nworld' "$(sh -ec "$(readme_block 2)")"
+  same "the second block" $'OK\nhello\nworld' "$(sh -ec "$(block README.md 2)")"
   ok "three members and quoinctl work after $SECONDS s"
 }
 
 check_install() {
-  local bytes
+  install_by "$(block README.md 4)"
+}
+
+check_install_git() {
+  install_by "$(block docs/install.md 1)"
+}
+
+# install_by COMMANDS
+install_by() {
+  local install=(env --chdir=clone "CARGO_INSTALL_ROOT=$scratch/installed" sh -ec "$1")
   need ip iproute2
   git clone --quiet "$root" clone
   SECONDS=0
-  mkdir -p installed/bin
-  (cd clone && CARGO_INSTALL_ROOT=$scratch/installed sh -ec "$(readme_block 4)")
+  upgrades installed/bin "${install[@]}"
+  is_small_enough installed/bin/quoin
+
+  # cargo takes a git source for unchanged if it has built any commit of it in the same folder.
+  echo 'compile_error!("the next commit");' >>clone/wal/src/lib.rs
+  git -C clone -c user.name=check -c user.email=check@example.invalid commit --quiet -am broken
+  refused "the next commit" "${install[@]}"
+  ok "an earlier build does not pass for the next commit"
   rm -rf clone
-  bytes=$(stat -c %s installed/bin/quoin)
-  ok "installed in $SECONDS s; the server has $bytes bytes"
   isolated three_members installed/bin
-  ((bytes <= 35000000)) || fail "the server is larger than 35 MB"
 }
 
 check_crates() {

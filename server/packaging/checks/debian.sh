@@ -6,6 +6,7 @@ check_debian() {
   need lintian lintian
   unpack
   cp "$deb" quoin.deb
+  cp "${QUOIN_OLD_DEB:-$deb}" old.deb
   make_base "$target/check/debian" --include=systemd,adduser
   with_cgroups debian_hosts "$target/check/debian"
   lintian --allow-root --fail-on error,warning quoin.deb
@@ -52,7 +53,7 @@ boot() {
   mount -t devpts --mkdir -o newinstance,ptmxmode=666 devpts "$top/dev/pts"
   ln -s pts/ptmx "$top/dev/ptmx"
   echo "127.0.0.1 localhost" >"$top/etc/hosts"
-  cp quoin.deb "$top"
+  cp ./*.deb "$top"
   # shellcheck disable=SC2016
   exec nsenter --net="/run/netns/host$1" unshare --pid --mount --uts --ipc --cgroup --fork sh -ec '
     cd "$0"
@@ -81,7 +82,7 @@ debian_hosts() {
   add_bridge
   for n in 1 2 3; do
     start_host $n "$1" "$2"
-    on $n dpkg --install /quoin.deb >>dpkg.log
+    on $n dpkg --install /old.deb >>dpkg.log
     unit_has $n ActiveState inactive
   done
   same "findings about the unit" "" "$(on 1 systemd-analyze verify --man=no quoin.service 2>&1)"
@@ -114,11 +115,15 @@ debian_hosts() {
   ok "a killed member is restarted"
 
   on 1 cp /etc/default/quoin /saved
-  pid=$(on 1 systemctl show quoin --value --property=MainPID)
-  on 1 dpkg --install /quoin.deb >>dpkg.log
-  unit_has 1 MainPID "$pid"
-  on 1 systemctl restart quoin
-  serves $ctl 10.0.0.{1,2,3}:2379
+  for n in 1 2 3; do
+    pid=$(on $n systemctl show quoin --value --property=MainPID)
+    on $n dpkg --install /quoin.deb >>dpkg.log
+    unit_has $n MainPID "$pid"
+    on $n systemctl restart quoin
+    serves $ctl 10.0.0.{1,2,3}:2379
+  done
+  on 1 quoinctl endpoint status --cluster --quoin-version >versions
+  same "upgraded members" 3 "$(grep -cwF "$(version_of archive/bin)" versions)"
   ok "an upgrade keeps the configuration and leaves the restart to the operator"
 
   id=$(on 1 quoinctl member list | awk -F', ' '$3 == "m3" { print $1 }')

@@ -98,3 +98,26 @@ three_members() {
   ok "three members serve"
   [ $# = 1 ] || "${@:2}" 127.0.0.{1,2,3}:2379
 }
+
+# upgrades BINARIES COMMAND...: it replaces the programs in that folder while the server runs.
+upgrades() {
+  local old status=0
+  install -D "$(command -v bash)" "$1/quoin"
+  cp "$1/quoin" "$1/quoinctl"
+  mkfifo silent
+  "$1/quoin" <>silent &
+  old=$!
+  "${@:2}" || status=$?
+  kill "$old"
+  same "status of ${*:2}" 0 "$status"
+  version_of "$1" >/dev/null
+  ok "the programs replace older ones that are in use"
+}
+
+# is_small_enough SERVER
+is_small_enough() {
+  local bytes
+  bytes=$(stat -c %s "$1")
+  ((bytes <= 35000000)) || fail "the server has $bytes bytes, which is more than 35 MB"
+  ok "the server has $bytes bytes"
+}
