@@ -383,3 +383,32 @@ async fn a_dry_run_changes_nothing_and_counts_what_the_revert_then_does() {
     assert!(counts["dry_run"] == true && counts["put"] == 1 && counts["deleted"] == 1);
     assert!(ctl("").contains("Reverted at revision 5: 1 put, 1 deleted"));
 }
+
+#[tokio::test]
+async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let ctl = |line: &str| {
+        succeed(&mut command(&format!(
+            "--endpoints={} {line}",
+            cluster.url(0)
+        )))
+    };
+    let claim = || {
+        let granted = ctl("lease grant 600");
+        let lease = granted.split(' ').nth(1).unwrap().trim_start_matches('0');
+        ctl(&format!("put app/lock/{lease} held --lease={lease}"));
+        format!("app/lock/{lease}")
+    };
+    let first = claim();
+    let good = put(&cluster, 0, "app/config", "good").await;
+    ctl(&format!("del {first}"));
+    let second = claim();
+    ctl("put app/config bad");
+    for (flags, holder) in [("--yes", second), ("--yes --exact", first)] {
+        ctl(&format!("revert app/ --prefix --to={good} {flags}"));
+        assert_eq!(
+            ctl("get app/ --prefix").trim(),
+            format!("app/config\ngood\n{holder}\nheld")
+        );
+    }
+}

@@ -51,7 +51,7 @@ pub(crate) fn commands() -> [Command; 4] {
             ),
             switch(
                 "exact",
-                "also revert what Kubernetes' controllers own, and generations",
+                "also revert locks, what Kubernetes' controllers own, and generations",
             ),
             switch("dry-run", "show what would change, and change nothing"),
             switch(

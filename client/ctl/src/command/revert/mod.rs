@@ -62,8 +62,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         keys_only: decoder.is_none() && namespace.is_none() && !spares && !in_parts,
         ..DiffRequest::default()
     };
-    let found = compare(flags, &client, &past, None, look).await?;
-    let mut plan = Plan::new(found, namespace.is_some());
+    let mut plan = make_plan(flags, &client, &past, look, namespace.is_some()).await?;
     if spares {
         plan.spare_controllers(!is_prefix);
     }
@@ -111,6 +110,27 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         crate::complain("That revision is the cluster's: undo without --archive and --timeline.");
     }
     Ok(())
+}
+
+async fn make_plan(
+    flags: Flags<'_>,
+    client: &Client,
+    past: &Moment,
+    mut look: DiffRequest,
+    is_filtered: bool,
+) -> Result<Plan, Failure> {
+    let spares_claims = !flags.switch("exact")? && !look.range_end.is_empty();
+    let mut found = compare(flags, client, past, None, look.clone()).await?;
+    // A plan that leaves keys out must send the values of the others.
+    if spares_claims && look.keys_only && found.changes.iter().any(plan::is_claim) {
+        look.keys_only = false;
+        found = compare(flags, client, past, None, look).await?;
+    }
+    let mut plan = Plan::new(found, is_filtered);
+    if spares_claims {
+        plan.spare_claims();
+    }
+    Ok(plan)
 }
 
 /// Prints the preview `text` of a plan that takes `count` revisions, and its warnings.

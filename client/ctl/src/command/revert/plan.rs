@@ -35,6 +35,14 @@ pub(super) fn difference(change: &Change) -> Difference<'_> {
     }
 }
 
+/// A claim to a lock or an election is named after its lease. Deleting it would admit a second
+/// holder, and restoring it would block the others.
+pub(super) fn is_claim(change: &Change) -> bool {
+    let mut pairs = change.before.iter().chain(&change.after);
+    let names_lease = |it: &KeyValue| it.key.ends_with(format!("/{:x}", it.lease).as_bytes());
+    !change.lease_gone && pairs.any(|it| it.lease != 0 && names_lease(it))
+}
+
 impl Plan {
     pub(super) fn new(mut found: Comparison, is_filtered: bool) -> Self {
         found.changes.sort_by_cached_key(|it| difference(it).rank());
@@ -43,6 +51,15 @@ impl Plan {
             left: BTreeMap::new(),
             seen_revision: found.to_revision,
             to_revision: (!found.is_saved && !is_filtered).then_some(found.from_revision),
+        }
+    }
+
+    pub(super) fn spare_claims(&mut self) {
+        if let count @ 1.. = self.changes.extract_if(.., |it| is_claim(it)).count() {
+            self.to_revision = None;
+            let counts = [("of locks and elections".to_owned(), count)];
+            self.left
+                .insert("Keys left to their holders", counts.into());
         }
     }
 
