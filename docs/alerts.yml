@@ -232,6 +232,14 @@ groups:
           summary: "{{ $labels.instance }} cannot load a {{ $labels.side }} TLS file, and would not start again. Its log names the file."
           runbook: docs/runbook.md#quointlsreloadfailing
 
+      - alert: quoinKeyFileFailing
+        expr: quoin_encryption_key_file_failing > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its key file, and would not start again. Put the file back before any restart."
+          runbook: docs/runbook.md#quoinkeyfilefailing
+
       - alert: quoinAuditLinesLost
         expr: increase(quoin_audit_lost_lines_total[15m]) > 0
         labels: {severity: warning}

@@ -45,6 +45,14 @@ fn link(member: &LinksResponse, peer: &PeerLink) -> Vec<Finding> {
         }];
     }
     let mut found = Vec::new();
+    if !peer.error.is_empty() {
+        let cause = plain(peer.error.as_bytes());
+        found.push(Finding {
+            kind: "no-reconnect",
+            problem: format!("{from} could not connect to {to} again: {cause}"),
+            next: "restart no member until their peer certificates and CA files agree".to_owned(),
+        });
+    }
     if !peer.dial_error.is_empty() {
         let cause = plain(peer.dial_error.as_bytes());
         found.push(Finding {

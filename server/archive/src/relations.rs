@@ -122,9 +122,17 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn is_superseded(&self) -> Result<bool, Error> {
-        let epoch: Option<u64> = document::read(self.storage(), &self.document("superseded"))?;
+        let epoch = self.superseded_in()?;
         // An earlier release reports a reopening too, and does not know this object.
         Ok(epoch.is_some() && epoch >= self.followed()?.map(|it| it.epoch))
+    }
+
+    /// The last [`Followed::epoch`] in which that was so.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn superseded_in(&self) -> Result<Option<u64>, Error> {
+        document::read(self.storage(), &self.document("superseded"))
     }
 
     /// Records that, for as long as the phase with this [`Followed::epoch`] lasts.
@@ -135,8 +143,8 @@ impl Timeline {
         document::write(self.storage(), &self.document("superseded"), &epoch)
     }
 
-    /// The last timeline in this archive of the hosts with the fingerprint `site`, if they have
-    /// ever had a standby. Empty members know their hosts, but not their former cluster id.
+    /// The last timeline in this archive of the host with the fingerprint `site`, if it has had or
+    /// been a standby. Empty members know their hosts, but not their former cluster id.
     ///
     /// # Errors
     /// The storage failed.

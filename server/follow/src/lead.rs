@@ -12,10 +12,13 @@ use tokio::time::{Instant, timeout};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK, step};
 use crate::outbound::{self, Guarding};
-use crate::{inbound, release, session::Session, verbs::Work};
+use crate::{inbound, notes::Note, release, session::Session, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
+
+/// A promotion's own bump covers a smaller lead of the source many times over.
+const BUMP_MIN: i64 = 100_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
@@ -58,6 +61,7 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         local.figures.send_modify(|it| it.concerns.clear());
         local.report(ended.as_ref().err());
         let Err(error) = ended else { continue };
+        note_bump(local).await;
         // A message over the limit is refused as OutOfRange, like a compacted revision.
         needs_snapshot |= error.is_compacted() || error.code() == Some(tonic::Code::OutOfRange);
         if began.elapsed() > TICK {
@@ -65,6 +69,20 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
             continue;
         }
         let _ = timeout(backoff.next_pause(), duty_ends(local, duty(local))).await;
+    }
+}
+
+/// A source that has restored itself may be lost again before the promotion, which must not reuse
+/// its revisions.
+async fn note_bump(local: &Local) {
+    let seen = local.link.as_ref().map_or(0, |it| it.greeted_revision());
+    let known = Note::BumpedRevision
+        .number(local)
+        .unwrap_or(0)
+        .max(local.revision());
+    if local.mark().follows() && seen.saturating_sub(known) > BUMP_MIN {
+        // The next failed session tries again.
+        let _ = Note::BumpedRevision.write(local, &seen.to_string()).await;
     }
 }
 

@@ -32,8 +32,10 @@ pub(crate) enum Note {
     Drill = 6,
     /// The source's last change of users, as `TERM.NONCE.REVISION INDEX`.
     UsersPoint = 7,
-    /// Not empty from a promotion until the old source is deposed, or the operator gives it up.
+    /// After a promotion, the source's endpoints, or `-` once it is deposed or given up.
     Undeposed = 8,
+    /// A revision far ahead of the store's, at which a cluster in `--follow` has answered.
+    BumpedRevision = 9,
 }
 
 impl Note {
@@ -44,7 +46,7 @@ impl Note {
                 let is_before = mark.phase() != MovePhase::Seeding;
                 format!("{} ", mark.breaks_count + u64::from(is_before))
             }
-            Self::SourceEpoch | Self::UsersPoint => {
+            Self::SourceEpoch | Self::UsersPoint | Self::BumpedRevision => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
             Self::KeptRevision | Self::Drill | Self::Undeposed => {

@@ -14,6 +14,7 @@ use crate::{inbound::is_restored_source, notes::Note, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
+const SETTLED: &str = "-";
 
 /// Runs until dropped. `on_release` is called whenever the source has given the writes up.
 pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible {
@@ -57,6 +58,10 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
 }
 
 async fn release(session: &Session) -> Result<()> {
+    // An earlier release has made this promotion.
+    if is_failover(session) && !Note::Undeposed.is_set(session) {
+        note_undeposed(session).await?;
+    }
     let announced = async {
         let source = session.link()?.shared().await?;
         if !is_drill(session) {
@@ -64,11 +69,16 @@ async fn release(session: &Session) -> Result<()> {
         }
         takes_writes(session, &source).await
     };
-    let is_split = match announced.await {
+    let announced = announced.await;
+    let is_heard = announced.is_ok();
+    let is_split = match announced {
         Ok(is_split) => is_split,
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
-                return Err(Error::NotReleased(error.into()));
+                let is_gone = is_settled(session) && !session.link()?.is_answered().await;
+                return is_gone
+                    .then_some(())
+                    .ok_or(Error::NotReleased(error.into()));
             };
             let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
                 || cluster.source.cluster_id != session.mark().source.cluster_id;
@@ -82,8 +92,10 @@ async fn release(session: &Session) -> Result<()> {
             }
         }
     };
-    if session.mark().is_promoted && !is_drill(session) {
-        Note::Undeposed.set(session, is_split).await?;
+    if is_failover(session) && !is_split && (is_heard || follows_undeposed(session)) {
+        note_settled(session).await?;
+    } else if is_failover(session) && is_split && is_settled(session) {
+        note_undeposed(session).await?;
     }
     (!is_split).then_some(()).ok_or(Error::NotDeposed)
 }
@@ -105,7 +117,7 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
     Ok(reply.phase() == MovePhase::Deposed)
 }
 
-pub(crate) async fn is_source_open(local: &Local) -> Result<bool> {
+async fn is_source_open(local: &Local) -> Result<bool> {
     takes_writes(local, &*local.link()?.source_or_successor().await?).await
 }
 
@@ -123,6 +135,40 @@ async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
     })
 }
 
-fn is_drill(session: &Session) -> bool {
-    session.mark().is_promoted && Note::Drill.is_set(session)
+fn is_drill(local: &Local) -> bool {
+    local.mark().is_promoted && Note::Drill.is_set(local)
+}
+
+fn is_failover(local: &Local) -> bool {
+    local.mark().is_promoted && !local.mark().is_of_etcd() && !is_drill(local)
+}
+
+/// Whether a promoted cluster has neither deposed its old source, nor still looks for it.
+pub(crate) fn is_source_unwatched(local: &Local) -> bool {
+    is_failover(local)
+        && Note::Undeposed.is_set(local)
+        && !is_settled(local)
+        && !follows_undeposed(local)
+}
+
+/// Any other cluster in `--follow`, such as a new standby, says nothing about the old source.
+fn follows_undeposed(local: &Local) -> bool {
+    let noted = Note::Undeposed.read(local);
+    let mut endpoints = local.link.iter().flat_map(|it| &it.source.endpoints);
+    endpoints.any(|endpoint| noted.split(',').any(|it| it == endpoint))
+}
+
+fn is_settled(local: &Local) -> bool {
+    Note::Undeposed.read(local) == SETTLED
+}
+
+pub(crate) async fn note_undeposed(local: &Local) -> Result<()> {
+    let endpoints = local.link.as_ref().map(|it| it.source.endpoints.join(","));
+    Note::Undeposed
+        .write(local, &endpoints.unwrap_or_default())
+        .await
+}
+
+pub(crate) async fn note_settled(local: &Local) -> Result<()> {
+    Note::Undeposed.write(local, SETTLED).await
 }

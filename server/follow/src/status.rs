@@ -4,12 +4,12 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
 use crate::member::{Figures, Freshness, Local};
-use crate::{inbound::old_copy, notes::Note};
+use crate::{inbound::old_copy, notes::Note, release};
 
 const LOST_SOURCE: &str =
     "correct the problem; if the source is lost for good, run `quoinctl move promote`";
 const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
-    restores its archive; give --follow again, or dismantle it and run `quoinctl move finish`";
+    restores its archive; name it in --follow, or dismantle it and run `quoinctl move finish`";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
@@ -60,12 +60,10 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
 }
 
 fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
-    let lasting = if local.link.is_none() && mark.takes_writes() {
-        // A cut that follows a failed promotion has the note too.
-        match mark.is_promoted && Note::Undeposed.is_set(local) {
-            true => UNDEPOSED.to_owned(),
-            false => String::new(),
-        }
+    let lasting = if mark.takes_writes() && release::is_source_unwatched(local) {
+        UNDEPOSED.to_owned()
+    } else if local.link.is_none() && mark.takes_writes() {
+        String::new()
     } else if stray_revisions(local, mark) > 0 && mark.problem.is_empty() {
         format!(
             "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix '' \
@@ -134,8 +132,9 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "if no promotion is under way, `quoinctl move promote` finishes it"
         }
         _ if mark.is_halted && mark.follows() => {
-            "point the clients at the source, and start this cluster again from empty data \
-             directories; or keep this copy with `quoinctl move promote`"
+            "the source may have lost writes that only this cluster has; keep this copy with \
+             `quoinctl move promote`. Or save its snapshot, point the clients at the source, and \
+             start this cluster again from empty data directories"
         }
         (Seeding, _) if !has_problem || old_copy::whole_revision(local).is_none() => {
             "correct any problem shown; `quoinctl move status --wait` waits for the copy"
@@ -170,7 +169,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (Open, SourceKind::Quoin) if mark.is_promoted => {
             "point the clients at this cluster; the old source can follow it from empty data \
-             directories"
+             directories, and `quoinctl move finish` gives it up"
         }
         (Open, _) if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
             "clients write to this cluster; `quoinctl move cut` on a standby switches over"

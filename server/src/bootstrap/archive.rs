@@ -130,7 +130,9 @@ pub(super) fn prepare(
     let urls = texts(&config.advertise_peer_urls);
     let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
     let is_managed = config.extended().manages_membership;
-    archive.site = is_managed.then(|| super::managed::restore_flags::site(config));
+    if is_managed {
+        archive.sites = super::managed::restore_flags::sites(config);
+    }
     archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {
         tracing::warn!(

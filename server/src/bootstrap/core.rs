@@ -151,7 +151,7 @@ impl Plan {
             has_source: source.is_some(),
             tasks: tasks.clone(),
         };
-        let context = self.context(config, replica, source);
+        let context = self.context(config, replica, source, transport.clone());
         let reconfigurer = Reconfigurer::new(
             node.clone(),
             stores.cluster.clone(),
@@ -244,6 +244,7 @@ impl Plan {
         config: &ServerConfig,
         mut replica: Replica,
         source: Option<Source>,
+        peers: Weak<dyn Transport>,
     ) -> Context {
         // Only a move, which has its spool, proposes outside the budget.
         let mover = Mover::new(replica.clone(), source);
@@ -262,6 +263,7 @@ impl Plan {
             },
             meter: Meter::new(&config.memory, self.budgets.clone()),
             mover,
+            peers,
             stalls: self.peer_calls.stalls.clone(),
             replica: Arc::new(replica),
             serves_clients: Arc::new(true.into()),

@@ -8,6 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_duties::archive::ArchiveKeys;
 use quoin_failpoint::failpoint;
@@ -133,6 +134,17 @@ impl Encryption {
     fn not_encrypted(&self) -> StartError {
         let path = self.member_directory.display().to_string();
         StartError::NotEncrypted { path }
+    }
+
+    pub(super) fn export_metrics(&self, metrics: &Metrics) {
+        let keys = Arc::clone(&self.archive_keys);
+        metrics.add_source(
+            SourceKind::Gauge,
+            "quoin_encryption_key_file_failing",
+            "1 while the key file is unreadable or lacks the key, so the member would not start.",
+            &[],
+            move || f64::from(keys.lock().is_file_rejected),
+        );
     }
 
     /// Rotates whenever the key file gets a new first key. Runs until dropped.

@@ -280,12 +280,13 @@ async fn open_and_start(
         identity.member_id,
         &mixed_up::members(&identity, &stores),
     );
-    let core = plan.assemble(&config, &stores, &node, peers.clone(), source);
-    super::managed::rivals::begin_checks(&config, &core.context, peers.clone()).await;
-    super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone(), peers);
+    let core = plan.assemble(&config, &stores, &node, peers, source);
+    super::managed::rivals::begin_checks(&config, &core.context).await;
+    super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone());
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {
+        encryption.export_metrics(&metrics);
         (core.context.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
     }
     let mut server = assemble(&config, &identity, core, &metrics, client, &tls);

@@ -256,8 +256,46 @@ async fn a_promoted_cluster_without_follow_reports_a_source_that_it_never_depose
     }
 }
 
+#[tokio::test]
+async fn a_promotion_skips_the_revisions_of_a_restored_source_that_is_lost_again() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut source, mut standby, _) = pair_with_archive(archive.path()).await;
+    lose_disk(&mut source, 0);
+    source.start_all().unwrap();
+    let restored = put(&source, 0, "k", "restored").await;
+    problem(&standby, "not to the source").await;
+    source.kill_all().unwrap();
+    eventually(&standby, "move promote", "its revisions are skipped").await;
+    restart(&mut standby, &[]).await;
+    force(&standby, Verb::Promote).await;
+    assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);
+}
+
+#[tokio::test]
+async fn the_restore_of_a_standby_skips_a_promotion_that_its_archive_has_missed() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut source, mut standby) = pair(Options::new(1), 1).await;
+    let url = format!("file://{}", archive.path().display());
+    let flag = format!("--archive={url}");
+    restart(&mut standby, &[&flag]).await;
+    eventually(&standby, &format!("archive list {url}"), "Bases: 1").await;
+    source.kill_all().unwrap();
+    restart(&mut standby, &[]).await;
+    force(&standby, Verb::Promote).await;
+    let promoted = put(&standby, 0, "k", "promoted").await;
+    lose_disk(&mut standby, 0);
+    standby
+        .set_flags(
+            0,
+            &[&flag, "--manage-membership", "--follow=", "--follow-user="],
+        )
+        .unwrap();
+    standby.start_all().unwrap();
+    assert!(put(&standby, 0, "k", "restored").await > promoted + 1_000_000);
+}
+
 /// A managed source with a base in `archive`, its standby, and the archive's URL.
-async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, String) {
+pub(super) async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, String) {
     let url = format!("file://{}", archive.display());
     let flag = format!("--archive={url}");
     let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
@@ -266,7 +304,7 @@ async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, String) {
     (source, standby, url)
 }
 
-async fn wait_object(archive: &Path, name: &str) -> PathBuf {
+pub(super) async fn wait_object(archive: &Path, name: &str) -> PathBuf {
     let is_named = |path: &str| path.contains(name) && path.ends_with(".json");
     let found = wait::until(name, wait::DEADLINE, async || {
         let mut files = files_under(archive).into_iter();

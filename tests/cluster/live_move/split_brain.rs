@@ -6,9 +6,12 @@ use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
+use super::promotion::{pair_with_archive, wait_object};
 use super::support::{
     assert_same, ctl, eventually, fill, force, pair, problem, restart, wait_serving,
 };
+use crate::client_tls::{command, finish};
+use crate::managed::{lose_disk, wait_archived, wait_logged};
 use crate::support::{get, put};
 
 fn follow(source: &Cluster) -> String {
@@ -22,14 +25,18 @@ async fn standby_of(source: &Cluster) -> Cluster {
 
 async fn copy_volume(cluster: &mut Cluster) {
     cluster.terminate(0).await.unwrap();
+    copy_stopped_volume(cluster);
+    cluster.start_all().unwrap();
+    wait_serving(cluster).await;
+}
+
+fn copy_stopped_volume(cluster: &Cluster) {
     let data = &cluster.member(0).unwrap().data;
     let copied = Command::new("cp")
         .arg("-a")
         .args([data, &data.with_extension("old")])
         .status();
     assert!(copied.unwrap().success());
-    cluster.start_all().unwrap();
-    wait_serving(cluster).await;
 }
 
 fn return_on_copy(cluster: &mut Cluster) {
@@ -152,7 +159,7 @@ async fn a_standby_takes_no_older_users_at_the_same_auth_revision() {
         return_on_copy(&mut a);
         ctl(&a, later).unwrap();
         b.start_all().unwrap();
-        crate::managed::wait_logged(&b, "has lost changes of users").await;
+        wait_logged(&b, "has lost changes of users").await;
     }
 }
 
@@ -179,4 +186,67 @@ async fn a_first_primary_that_returns_after_its_heir_has_switched_over_says_so()
     a.set_flags(0, &[&follow(&b)]).unwrap();
     a.start_all().unwrap();
     problem(&a, "takes writes too").await;
+}
+
+#[tokio::test]
+async fn a_new_standby_does_not_pass_for_the_lost_primary() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    let c = standby_of(&b).await;
+    restart(&mut b, &[&follow(&c)]).await;
+    put(&b, 0, "k", "v").await;
+    assert_same(&b, &c).await;
+    problem(&b, "never deposed").await;
+    eventually(&b, "move finish --yes", "the failover is complete").await;
+    assert_eq!(moving::status(&b, 0).await.unwrap().problem, "");
+}
+
+#[tokio::test]
+async fn a_primary_that_refuses_the_login_is_not_given_up() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    b.kill_all().unwrap();
+    for line in ["user add root:other", "auth enable"] {
+        ctl(&a, line).unwrap();
+    }
+    b.start_all().unwrap();
+    problem(&b, "--follow-user").await;
+    force(&b, Verb::Promote).await;
+    let refusal = ctl(&b, "move finish --yes").unwrap_err();
+    assert!(refusal.contains("is not deposed"), "{refusal}");
+    a.kill_all().unwrap();
+    ctl(&b, "move finish --yes").unwrap();
+    let calm = moving::wait_status(&b, "no problem", |it| it.problem.is_empty());
+    calm.await.unwrap();
+}
+
+#[tokio::test]
+async fn the_archive_exposes_a_former_primary_on_an_old_volume_or_as_a_copy() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut a, mut b, url) = pair_with_archive(archive.path()).await;
+    // After any later upload, the copy would show as a fork instead.
+    wait_archived(&a, put(&a, 0, "k", "v").await).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    copy_stopped_volume(&a);
+    a.start_all().unwrap();
+    wait_object(archive.path(), "/superseded.json").await;
+    let (_, _, warning) = finish(&mut command(&format!("archive verify {url}")), "");
+    assert!(warning.contains("has left its writes"), "{warning}");
+    b.kill_all().unwrap();
+    return_on_copy(&mut a);
+    wait_logged(&a, "takes them on older volumes").await;
+    eventually(&a, "status", "an unattended restore would not").await;
+    lose_disk(&mut a, 0);
+    a.set_flags(
+        0,
+        &[
+            &format!("--archive={url}/new"),
+            &format!("--restore-from={url}"),
+        ],
+    )
+    .unwrap();
+    fs::create_dir(archive.path().join("new")).unwrap();
+    a.start_all().unwrap();
+    wait_logged(&a, "had left its writes to a standby").await;
 }

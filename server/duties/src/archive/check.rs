@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::chain::{Chain, Repair};
 use super::notes::{Checked, Standing};
-use super::{error::Error, worker::Worker};
+use super::{error::Error, standby, worker::Worker};
 
 /// The pause after a failed check doubles up to this, because each may cause a base.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -88,6 +88,9 @@ async fn check(
     standing: Standing,
     failures_count: Option<u32>,
 ) -> Result<(), Error> {
+    if standby::is_revived(worker, &chain.timeline).await? {
+        return Err(Error::Revived(chain.timeline.id().to_owned()));
+    }
     let (timeline, began) = (chain.timeline.clone(), Instant::now());
     let archived = chain.head.end;
     let read = worker.run(move |worker| {

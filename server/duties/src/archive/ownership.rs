@@ -120,6 +120,9 @@ async fn look(
     worker.member.gate.pass().await?;
     standby::note_site(worker, timeline).await?;
     standby::note(worker, timeline).await?;
+    if standby::is_revived(worker, timeline).await? {
+        worker.requests.lock().is_check_due = true;
+    }
     let timeline = timeline.clone();
     worker
         .run(move |worker| {

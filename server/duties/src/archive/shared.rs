@@ -54,8 +54,8 @@ pub struct Archive {
     pub(super) must_branch: AtomicBool,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
-    /// For a managed member; see [`quoin_archive::Timeline::last_of_site`].
-    pub site: Option<u64>,
+    /// The hosts that a managed member lists; see [`quoin_archive::Timeline::last_of_site`].
+    pub sites: Vec<u64>,
     /// This member's flags keep it from restoring itself.
     pub cannot_restore: bool,
 }
@@ -76,14 +76,14 @@ impl Archive {
             wake: Notify::new(),
             must_branch: must_branch.into(),
             peer_urls,
-            site: None,
+            sites: Vec::new(),
             cannot_restore: false,
         }
     }
 
     /// Whether this member has `--manage-membership`, and so may restore the archive.
     pub fn is_managed(&self) -> bool {
-        self.site.is_some()
+        !self.sites.is_empty()
     }
 
     pub(super) fn now(&self) -> i64 {

@@ -44,18 +44,28 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
 /// keeps the former primary's hosts from restoring that one, until they have a later timeline.
 /// The leader writes it as soon as it has a standby, because it may be lost before the promotion.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    let (Some(site), timeline) = (worker.archive.site, timeline.clone()) else {
-        return Ok(());
-    };
-    let has_standby = !worker.member.moving.mark().standbys.is_empty();
+    let (moving, timeline) = (worker.member.moving.mark(), timeline.clone());
+    let is_paired = !moving.standbys.is_empty() || moving.cuts_count > 0 && !moving.is_of_etcd();
+    let sites = worker.archive.sites.clone();
     let note = move |_| {
-        let last = timeline.last_of_site(site)?;
-        if last.map_or(has_standby, |id| id != timeline.id()) {
-            timeline.write_site(site)?;
+        for site in sites {
+            let last = timeline.last_of_site(site)?;
+            if last.map_or(is_paired, |id| id != timeline.id()) {
+                timeline.write_site(site)?;
+            }
         }
         Ok(())
     };
     worker.run(note).await
+}
+
+/// Whether this cluster takes writes although its timeline records that it had left them to a
+/// standby. Its volumes are then from before that.
+pub(super) async fn is_revived(worker: &Worker, timeline: &Timeline) -> Result<bool, Error> {
+    let (moving, timeline) = (worker.member.moving.mark(), timeline.clone());
+    let recorded = worker.run(move |_| Ok(timeline.superseded_in()?)).await?;
+    let is_unchanged = worker.member.moving.mark().epoch == moving.epoch;
+    Ok(moving.takes_writes() && is_unchanged && recorded >= Some(moving.epoch))
 }
 
 /// Whether a standby of this cluster takes the writes, or may do so at any moment.

@@ -1,6 +1,6 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -70,6 +70,8 @@ pub(crate) struct Link {
     unreachable_since: parking_lot::Mutex<Option<Instant>>,
     /// The member of etcd that hashes, or is about to; else 0.
     avoided_id: AtomicU64,
+    /// The highest revision with which any cluster has answered a greeting.
+    greeted_revision: AtomicI64,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +93,7 @@ impl Link {
             shared: Shared::None.into(),
             unreachable_since: None.into(),
             avoided_id: 0.into(),
+            greeted_revision: 0.into(),
         }
     }
 
@@ -101,6 +104,10 @@ impl Link {
 
     pub(crate) fn avoided_id(&self) -> u64 {
         self.avoided_id.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn greeted_revision(&self) -> i64 {
+        self.greeted_revision.load(Ordering::Relaxed)
     }
 
     /// The connection for short calls.
@@ -267,6 +274,13 @@ impl Link {
         }
     }
 
+    /// Whether any other cluster answers now, if only to refuse the login.
+    pub(crate) async fn is_answered(&self) -> bool {
+        let greetings = (0..self.source.endpoints.len()).map(|position| self.greet(position));
+        let is_answer = |it| std::future::ready(matches!(it, Ok(_) | Err(Error::Denied { .. })));
+        FuturesUnordered::from_iter(greetings).any(is_answer).await
+    }
+
     /// Connects to any cluster but this one. The flag says that a voter with a leader answers.
     async fn greet(&self, position: usize) -> Result<(Connection, bool)> {
         let wire = self
@@ -282,6 +296,8 @@ impl Link {
                 false => error,
             }
         })?;
+        let revision = status.header.unwrap_or_default().revision;
+        self.greeted_revision.fetch_max(revision, Ordering::Relaxed);
         let header = status.header.unwrap_or_default();
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);

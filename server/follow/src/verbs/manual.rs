@@ -5,11 +5,11 @@ use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
 use quoin_state::moving::MoveStep;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::verb::Verb;
+use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, release::is_source_open, source::Prefer};
+use crate::{notes::Note, release, source::Prefer};
 
 /// More revisions than a source makes in a day at 10,000 a second.
 const BUMP_REVISION: u32 = 1_000_000_000;
@@ -31,7 +31,8 @@ impl Verb {
             self.note(
                 Kind::Failure,
                 format!(
-                    "the source answers at {}; `quoinctl move cut` loses nothing",
+                    "the source answers at {}; `quoinctl move cut` loses nothing. If that \
+                     fails, stop the source and repeat this command",
                     source.endpoint
                 ),
             );
@@ -41,10 +42,7 @@ impl Verb {
         let _intake = local.intake.lock().await;
         let (figures, revision) = (local.figures.borrow().clone(), local.revision());
         self.note_loss(&figures)?;
-        let answers = async { local.link.as_ref()?.source_or_successor().await.ok() };
-        if !figures.problem.is_empty()
-            && matches!(timeout(SUCCESSOR_TIMEOUT, answers).await, Ok(Some(_)))
-        {
+        if !figures.problem.is_empty() && self.is_source_answering().await {
             let text = format!(
                 "a cluster answers in the source's place: {}",
                 figures.problem
@@ -77,8 +75,7 @@ impl Verb {
                 old_copy::restore(&local, bump).await?;
             }
             Note::Drill.set(&local, local.link.is_none()).await?;
-            let deposes = local.link.is_some() && !local.mark().is_of_etcd();
-            Note::Undeposed.set(&local, deposes).await?;
+            release::note_undeposed(&local).await?;
             local.commit(MoveStep::Promote(bump)).await?;
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
@@ -93,6 +90,13 @@ impl Verb {
         Ok(())
     }
 
+    async fn is_source_answering(&self) -> bool {
+        match &self.local.link {
+            Some(link) => timeout(SUCCESSOR_TIMEOUT, link.is_answered()).await == Ok(true),
+            None => false,
+        }
+    }
+
     /// Names a source that has restored itself, and returns how far beyond `revision` it is.
     async fn note_restored_source(&mut self, revision: i64) -> u32 {
         let find = async {
@@ -101,7 +105,7 @@ impl Verb {
             is_restored.then_some((cluster.revision().await.ok()?, cluster.endpoint))
         };
         let Ok(Some((reached, endpoint))) = timeout(SUCCESSOR_TIMEOUT, find).await else {
-            return 0;
+            return self.note_lost_restore(revision);
         };
         let text = format!(
             "the source was restored from its archive, and is at revision {reached} at \
@@ -109,6 +113,25 @@ impl Verb {
         );
         self.note(Kind::Obstacle, text);
         u32::try_from((reached - revision).max(0)).unwrap_or(u32::MAX)
+    }
+
+    /// The same for one that no longer answers.
+    fn note_lost_restore(&mut self, revision: i64) -> u32 {
+        let seen = Note::BumpedRevision.number(&self.local);
+        let Some(reached) = seen.filter(|it| *it > revision) else {
+            if Note::SourceTimeline.is_set(&self.local) {
+                let text = "if the source has restored its archive and served clients unseen, \
+                            --bump-revision must pass its revisions too";
+                self.note(Kind::Warning, text);
+            }
+            return 0;
+        };
+        let text = format!(
+            "a cluster in the source's place had reached revision {reached}; its writes are lost \
+             too, and its revisions are skipped"
+        );
+        self.note(Kind::Obstacle, text);
+        u32::try_from(reached - revision).unwrap_or(u32::MAX)
     }
 
     fn note_loss(&mut self, figures: &Figures) -> Result<()> {
@@ -167,11 +190,17 @@ impl Verb {
 
     /// Takes the operator's word that the source of a promoted cluster will not return.
     pub(super) async fn give_up_source(&mut self) -> Result<()> {
-        let is_open = timeout(SUCCESSOR_TIMEOUT, is_source_open(&self.local)).await;
-        if matches!(is_open, Ok(Ok(true))) {
-            return Err(Error::NotDeposed);
+        let problem = self.local.figures.borrow().problem.clone();
+        let is_released = matches!(*self.work.borrow(), Work::Released(_)) && problem.is_empty();
+        if !is_released && self.is_source_answering().await {
+            self.note(
+                Kind::Failure,
+                "the old source answers, and is not deposed; stop it for good first",
+            );
+            return Ok(());
         }
-        Note::Undeposed.set(&self.local, false).await?;
+        release::note_settled(&self.local).await?;
+        self.local.report(None);
         self.note(
             Kind::Ok,
             "the failover is complete, and this cluster needs no --follow",

@@ -43,6 +43,8 @@ pub struct Catalog {
     pub overtaken_time: Option<i64>,
     /// See [`quoin_archive::Followed::until`].
     pub followed_until: Option<i64>,
+    /// See [`Timeline::is_superseded`].
+    pub is_superseded: bool,
     /// The lowest revision of this timeline from which a cluster that is no copy was restored.
     pub restored_from: Option<i64>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
@@ -149,6 +151,7 @@ impl Catalog {
             is_disputed: false,
             overtaken_time: None,
             followed_until: None,
+            is_superseded: false,
             restored_from: None,
             follower: None,
             link: Link::Continued,
@@ -165,6 +168,7 @@ impl Catalog {
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
         catalog.overtaken_time = timeline.overtaken_time()?;
         catalog.followed_until = timeline.followed()?.and_then(|it| it.until);
+        catalog.is_superseded = timeline.is_superseded()?;
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {
@@ -231,6 +235,14 @@ impl Catalog {
                     .as_ref()
                     .map_or(Some(other.end()), |head| head.end),
         )
+    }
+
+    /// The revisions that a promotion may have skipped without a record in this timeline.
+    pub fn unrecorded_bump(&self) -> i64 {
+        match self.is_superseded || self.followed_until == Some(i64::MAX) {
+            true => 2 * super::REVISION_BUMP,
+            false => 0,
+        }
     }
 
     /// The timeline's id.

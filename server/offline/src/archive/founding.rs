@@ -151,39 +151,34 @@ impl History {
     }
 
     /// The object that shows that a standby has taken the writes over, from the owner or from the
-    /// hosts `site`. Blocks.
+    /// hosts `sites`. Blocks.
     ///
     /// # Errors
     /// The storage failed.
     #[doc(hidden)]
-    pub fn superseded(&self, site: u64) -> Result<Option<String>, quoin_archive::Error> {
+    pub fn superseded(&self, sites: &[u64]) -> Result<Option<String>, quoin_archive::Error> {
         let owner = &self.newest.timeline;
-        for id in owner
-            .last_of_site(site)?
-            .into_iter()
-            .chain([owner.id().to_owned()])
-        {
-            let timeline = Timeline::new(Arc::clone(&self.storage), &id);
-            if timeline.is_superseded()? {
-                return Ok(Some(format!("{id}/superseded.json")));
+        let record = |timeline: &Timeline| format!("{}/superseded.json", timeline.id());
+        for &site in sites {
+            let Some(id) = owner.last_of_site(site)?.filter(|id| id != owner.id()) else {
+                continue;
+            };
+            let last = Timeline::new(Arc::clone(&self.storage), &id);
+            if last.is_superseded()? {
+                return Ok(Some(record(&last)));
             }
-            // Operators delete the folders of former owners.
-            if id != owner.id()
-                && (timeline.head()?.is_none() || self.has_passed_to_standby(&id)?)
-            {
+            if may_be_standby(&last)? || self.has_passed_to_standby(&id)? {
                 return Ok(Some(site_document(site)));
             }
         }
-        Ok(None)
+        Ok(self.newest.is_superseded.then(|| record(owner)))
     }
 
     /// Whether a former standby has owned the archive since the timeline `id`. Blocks.
     fn has_passed_to_standby(&self, id: &str) -> Result<bool, quoin_archive::Error> {
         let line = Owner::read(&*self.storage)?.unwrap_or_default().line;
         for later in line.iter().skip_while(|it| *it != id).skip(1) {
-            let later = Timeline::new(Arc::clone(&self.storage), later);
-            // A deleted folder may have been the standby's.
-            if later.followed()?.is_some_and(|it| it.until.is_some()) || later.head()?.is_none() {
+            if may_be_standby(&Timeline::new(Arc::clone(&self.storage), later))? {
                 return Ok(true);
             }
         }
@@ -209,6 +204,12 @@ impl History {
 
     /// The revision at which the restored cluster starts.
     pub fn first_revision(&self) -> i64 {
-        self.last_revision.saturating_add(REVISION_BUMP)
+        self.last_revision
+            .saturating_add(REVISION_BUMP + self.newest.unrecorded_bump())
     }
+}
+
+/// Whether the cluster has been a standby, or an operator has deleted the folder that would tell.
+fn may_be_standby(timeline: &Timeline) -> Result<bool, quoin_archive::Error> {
+    Ok(timeline.followed()?.is_some_and(|it| it.until.is_some()) || timeline.head()?.is_none())
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::error_chain::error_chain;
 use quoin_offline::Progress;
-use quoin_offline::archive::{ArchiveError, FoundingError};
+use quoin_offline::archive::{ArchiveError, FoundingError, History};
 use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
@@ -39,24 +39,7 @@ pub(crate) fn restore(
     else {
         return Ok(false);
     };
-    if config.extended().follow.is_some() {
-        // A restored cluster takes writes at once, and the followed one may still do so.
-        return Err(format!(
-            "{url} has a history, and it is unknown whether the followed cluster is newer; give \
-             another --archive to follow again, or if that cluster is gone for good, remove \
-             --follow to restore the archive"
-        ));
-    }
-    let superseded = || history.superseded(super::restore_flags::site(config));
-    if is_own && let Some(object) = superseded().map_err(|error| failure(url, &error.into()))? {
-        return Err(format!(
-            "{url}: this cluster had left its writes to a standby; follow that one with --follow \
-             and no --archive. If it is lost too, restore only one of the two: for this \
-             one, give a new --archive, and the other's as \
-             --restore-from. Only if it has none, give up its writes by deleting the object \
-             {object}"
-        ));
-    }
+    check_other_side(config, url, is_own, &history)?;
     let mut due = Instant::now();
     let mut report = |Progress {
                           step, done, unit, ..
@@ -84,6 +67,41 @@ pub(crate) fn restore(
         "restored the archive; writes after its revision are lost"
     );
     Ok(true)
+}
+
+/// A restored cluster takes writes at once, and its source or its standby may do so too.
+fn check_other_side(
+    config: &ServerConfig,
+    url: &ArchiveUrl,
+    is_own: bool,
+    history: &History,
+) -> Result<(), String> {
+    let sites = super::restore_flags::sites(config);
+    let superseded = history.superseded(if is_own { &sites } else { &[] });
+    let superseded = superseded.map_err(|error| failure(url, &error.into()))?;
+    let had_opened = history
+        .newest
+        .followed_until
+        .is_some_and(|it| it != i64::MAX);
+    match (config.extended().follow.is_some(), superseded) {
+        (false, None) => Ok(()),
+        (true, None) if had_opened => Err(format!(
+            "{url} has a history with writes from after a cutover or promotion, which the former \
+             source lacks; remove --follow to restore the archive. Only if the followed cluster \
+             takes the writes now, give another --archive to follow again"
+        )),
+        (true, _) => Err(format!(
+            "{url} has a history, and it is unknown whether the followed cluster is newer; give \
+             another --archive to follow again, or if that cluster is gone for good, remove \
+             --follow to restore the archive"
+        )),
+        (false, Some(object)) => Err(format!(
+            "{url}: this cluster had left its writes to a standby; follow that one with --follow \
+             and no --archive. If it is lost too, restore only one of the two: for this one, give \
+             a new --archive, and the other's as --restore-from. Only if it has none, give up its \
+             writes by deleting the object {object}"
+        )),
+    }
 }
 
 /// What the founder is to restore, once its peers do not contradict it.

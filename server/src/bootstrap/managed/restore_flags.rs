@@ -1,7 +1,7 @@
 //! Compares the flags that founders must share while the cluster still runs, because a difference
 //! would otherwise show only when it keeps the members from restoring.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use quoin_base::config::{self, ServerConfig};
@@ -27,25 +27,18 @@ pub(crate) fn fingerprint(config: &ServerConfig) -> u64 {
     }
 }
 
-/// Tells a primary's hosts from its standby's, which have other peer URLs or another token. Only
-/// the bootstrap member counts, so that scaling does not change it.
-pub(crate) fn site(config: &ServerConfig) -> u64 {
+/// Tells a primary's hosts from its standby's, which have other peer URLs or another token. Each
+/// host has a fingerprint of its own, because operators take lost ones off the list.
+pub(crate) fn sites(config: &ServerConfig) -> Vec<u64> {
     let hosts = config.initial_cluster.iter();
-    let first = hosts.map(config::InitialMember::peer_url_texts).min();
-    config::member_id(
-        &first.unwrap_or_default(),
-        &config.initial_cluster_token,
-        None,
-    )
+    let token = &config.initial_cluster_token;
+    hosts
+        .map(|it| config::member_id(&it.peer_url_texts(), token, None))
+        .collect()
 }
 
 /// Starts the comparisons, if this member restores by itself and checks its archive.
-pub(crate) fn spawn_check(
-    config: &ServerConfig,
-    context: &Context,
-    archive: Option<Arc<Archive>>,
-    transport: Weak<dyn Transport>,
-) {
+pub(crate) fn spawn_check(config: &ServerConfig, context: &Context, archive: Option<Arc<Archive>>) {
     let settings = config.extended().archive.as_ref();
     let settings = settings.filter(|it| it.check_interval.is_some());
     let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed())) else {
@@ -57,7 +50,7 @@ pub(crate) fn spawn_check(
     tasks.spawn_until_stopped("restore flags check", async move {
         loop {
             tokio::time::sleep(pause).await;
-            let Some(transport) = transport.upgrade() else {
+            let Some(transport) = context.peers.upgrade() else {
                 return;
             };
             let mut peers = context.cluster.members(context.node.membership());

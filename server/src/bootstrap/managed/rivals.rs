@@ -4,7 +4,7 @@
 //! two clusters, each with a quorum. A Service in front of all hosts would spread writes over both.
 //! Neither side knows which is meant, so the smaller one steps back, and changes no data.
 
-use std::sync::{Weak, atomic::Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,27 +18,23 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns after the first look, so that a restart of the smaller side lets no write in.
-pub(crate) async fn begin_checks(
-    config: &ServerConfig,
-    context: &Context,
-    peers: Weak<dyn Transport>,
-) {
+pub(crate) async fn begin_checks(config: &ServerConfig, context: &Context) {
     if !config.extended().manages_membership {
         return;
     }
     let (tasks, context) = (&context.tasks, context.clone());
     let listed = config.initial_cluster.clone();
-    look(&listed, &context, &peers).await;
+    look(&listed, &context).await;
     tasks.spawn_until_stopped("rival check", async move {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            look(&listed, &context, &peers).await;
+            look(&listed, &context).await;
         }
     });
 }
 
-async fn look(listed: &[InitialMember], context: &Context, peers: &Weak<dyn Transport>) {
-    let Some(transport) = peers.upgrade() else {
+async fn look(listed: &[InitialMember], context: &Context) {
+    let Some(transport) = context.peers.upgrade() else {
         return;
     };
     let members = context.node.membership();

@@ -48,6 +48,7 @@ pub(crate) struct Context {
     pub(crate) limits: RequestLimits,
     pub(crate) meter: Meter,
     pub(crate) mover: quoin_follow::Mover,
+    pub(crate) peers: std::sync::Weak<dyn quoin_raft::transport::Transport>,
     /// What stands still in this member.
     pub(crate) stalls: Stalls,
     pub(crate) lease_ids: Arc<LeaseIds>,

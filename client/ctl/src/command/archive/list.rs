@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::files::aside;
 use crate::flags::Flags;
 use crate::output::{self, Printer, size};
-use crate::past::archive::source::{Source, warn_if_distrusted};
+use crate::past::archive::source::{Source, warn_of_timeline};
 use crate::past::moment::time_text;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
@@ -19,7 +19,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     aside(move || {
         let catalogs = source.catalogs()?;
         let shown = catalogs.iter().filter(|it| source.includes(it));
-        shown.clone().for_each(warn_if_distrusted);
+        shown.clone().for_each(warn_of_timeline);
         if is_json {
             let timelines = shown.map(|it| timeline_json(it, &it.spans(), &it.faults()));
             return output::write_json(&json!({"timelines": Vec::from_iter(timelines)}));

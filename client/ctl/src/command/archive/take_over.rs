@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
 use crate::flags::Flags;
-use crate::past::archive::source::{Source, warn_if_distrusted};
+use crate::past::archive::source::{Source, warn_of_timeline};
 use crate::{connect, output};
 
 /// The time for a leader's write of the owner to land, if it began before the operator's.
@@ -33,7 +33,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 format!("timeline {id} has no base; wait until its cluster has uploaded one");
             return Err(Failure::new(STATUS_ERROR, text));
         }
-        warn_if_distrusted(catalog);
+        warn_of_timeline(catalog);
         let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
         if catalog.role == Role::Copy {

@@ -273,6 +273,12 @@ impl Findings {
             let problem = format!("{name} cannot load a TLS file, and would not start again");
             self.add("tls-reload", problem, "replace the file that its log names");
         }
+        if metrics.is_set("quoin_encryption_key_file_failing") {
+            let problem = format!("{name} cannot use its key file, and would not start again");
+            let next = "restart no member; put the file back, with the key that 'quoinctl \
+                        encryption status' names";
+            self.add("key-file", problem, next);
+        }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {
             let when = match days {
                 ..0.0 => "has expired".to_owned(),
@@ -439,7 +445,7 @@ fn repair_advice(survey: &Survey, id: u64) -> String {
     let mut answers = survey.voters().map(|it| it.answer.as_ref()).peekable();
     if answers.peek().is_some() && answers.all(|it| it.is_some_and(is_damaged)) {
         return "no voter has a sound copy to repair it from; keep the data directories, and \
-                restore a backup"
+                promote a standby or restore a backup"
             .to_owned();
     }
     format!("read its log, and run 'quoinctl member repair {id:x}' with all members in --endpoints")

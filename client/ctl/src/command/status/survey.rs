@@ -89,7 +89,7 @@ impl Survey {
                 .iter()
                 .flat_map(|it| &it.links)
                 .flat_map(|it| &it.peers);
-            !peers.any(|it| it.round_trip_micros.is_none() && !it.error.is_empty() && serves(it.id))
+            !peers.any(|it| !it.error.is_empty() && serves(it.id))
         };
         let serving_count = self
             .voters()

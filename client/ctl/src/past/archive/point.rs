@@ -1,7 +1,7 @@
 //! Reads the state at a target, and describes the point that was reached.
 
 use quoin_base::wall_time::ERROR_MAX;
-use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUMP, Target};
+use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUMP, Role, Target};
 use serde_json::{Value, json};
 
 use super::source::{Source, Told};
@@ -113,7 +113,9 @@ impl Point {
     /// A `--bump-revision` that passes every timeline's end by at least half of [`REVISION_BUMP`].
     /// It is a round number, so that it stays the same while the archive grows.
     pub(crate) fn bump(&self, catalogs: &[Catalog]) -> i64 {
-        let last = highest_revision(catalogs);
+        let owner = catalogs.iter().find(|it| it.role == Role::Owner);
+        let last =
+            highest_revision(catalogs).saturating_add(owner.map_or(0, Catalog::unrecorded_bump));
         (last - self.position.revision).saturating_add(REVISION_BUMP + REVISION_BUMP / 2)
             / REVISION_BUMP
             * REVISION_BUMP

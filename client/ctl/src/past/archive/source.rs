@@ -149,7 +149,7 @@ impl Source {
         catalog: &Catalog,
         work: impl FnOnce(&Reader, Told<'_>) -> Result<T, ArchiveError>,
     ) -> Result<T, Failure> {
-        warn_if_distrusted(catalog);
+        warn_of_timeline(catalog);
         let timeline = &catalog.timeline;
         let directory = self
             .work_directory
@@ -225,7 +225,14 @@ pub(crate) fn is_undelivered(fault: &Fault) -> bool {
     matches!(fault, Fault::Damaged(it) if it.cause == Cause::Storage)
 }
 
-pub(crate) fn warn_if_distrusted(catalog: &Catalog) {
+pub(crate) fn warn_of_timeline(catalog: &Catalog) {
+    if catalog.is_superseded && catalog.role >= Role::Owner {
+        crate::complain(&format!(
+            "Warning: the cluster of timeline {} has left its writes to a standby. For any point \
+             since then, use that standby's archive or timeline.",
+            catalog.id()
+        ));
+    }
     if catalog.is_distrusted {
         crate::complain(&format!(
             "Warning: a member that uploaded to timeline {} was later quarantined as corrupt, so \
