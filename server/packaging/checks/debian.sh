@@ -124,7 +124,12 @@ debian_hosts() {
   done
   on 1 quoinctl endpoint status --cluster --quoin-version >versions
   same "upgraded members" 3 "$(grep -cwF "$(version_of archive/bin)" versions)"
-  ok "an upgrade keeps the configuration and leaves the restart to the operator"
+  on 1 dpkg --install --force-confold /old.deb >>dpkg.log 2>&1
+  on 1 systemctl restart quoin
+  serves $ctl 10.0.0.{1,2,3}:2379
+  on 1 dpkg --install /quoin.deb >>dpkg.log
+  on 1 cmp /etc/default/quoin /saved
+  ok "an upgrade and a rollback keep the configuration, and leave the restart to the operator"
 
   id=$(on 1 quoinctl member list | awk -F', ' '$3 == "m3" { print $1 }')
   eventually on 1 quoinctl member remove "$id"
