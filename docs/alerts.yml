@@ -232,6 +232,14 @@ groups:
           summary: "{{ $labels.instance }} cannot load a {{ $labels.side }} TLS file, and would not start again. Its log names the file."
           runbook: docs/runbook.md#quointlsreloadfailing
 
+      - alert: quoinPeerRedialFailing
+        expr: quoin_peer_redials_failing > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot open new connections to a peer, so a restart or an election could stop all writes."
+          runbook: docs/runbook.md#quoinpeerredialfailing
+
       - alert: quoinKeyFileFailing
         expr: quoin_encryption_key_file_failing > 0
         for: 1m

@@ -315,3 +315,14 @@ async fn a_recorded_sealed_block_file_opens_with_everything() {
     assert_eq!(ctl("get --prefix k"), "k1\nagain\nk2\nafter\n");
     assert_eq!(ctl("get --prefix k --rev=2"), "k1\nbefore\n");
 }
+
+#[tokio::test]
+async fn a_running_member_writes_its_lost_keyring_again() {
+    let mut cluster = Cluster::start(Options::new(1).encrypted()).await.unwrap();
+    put(&cluster, 0, "k", "v").await;
+    fs::remove_file(cluster.member(0).unwrap().data.join("member/keyring")).unwrap();
+    crate::managed::wait_logged(&cluster, "is written again").await;
+    cluster.kill_all().unwrap();
+    cluster.start_all().unwrap();
+    assert_eq!(get(&cluster, 0, "k").await.unwrap(), "v");
+}

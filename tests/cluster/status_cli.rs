@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quoin_client::{Client, Config, Get, ServerErrorKind};
 use quoin_tests::cluster::{Cluster, Options, files_under};
-use quoin_tests::{certificates::Authority, ports, wait};
+use quoin_tests::{ports, wait};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -257,27 +257,4 @@ async fn other_commands_do_not_succeed_without_their_answers() {
     std::io::Read::read_exact(keeper.stdout.as_mut().unwrap(), &mut [0]).unwrap();
     cluster.kill(0).unwrap();
     assert_eq!(keeper.wait().unwrap().code(), Some(2));
-}
-
-#[tokio::test]
-async fn open_connections_do_not_hide_peer_certificates_that_reject_each_other() {
-    let mut cluster = Cluster::start(Options::new(3).tls()).await.unwrap();
-    let (tls, folder) = (cluster.tls().unwrap(), tempfile::tempdir().unwrap());
-    let flags = tls.client_flags().join(" ");
-    let bundle = folder.path().join("peers.crt");
-    std::fs::copy(&tls.authority, &bundle).unwrap();
-    cluster.terminate(0).await.unwrap();
-    let flag = format!("--peer-trusted-ca-file={}", bundle.display());
-    cluster.set_flags(0, &[&flag]).unwrap();
-    cluster.start_member(0).unwrap();
-    cluster.wait_ready().await.unwrap();
-    wait_status(&cluster, &flags, 0, &[]).await;
-    let other = Authority::new(folder.path(), "other").unwrap();
-    std::fs::copy(&other.certificate, &bundle).unwrap();
-    let reported = wait::until("the problem", wait::DEADLINE, async || {
-        let (_, output, _) = run(&cluster, &format!("status {flags}"));
-        let is_told = output.contains("could not connect") && output.contains("still take: 0");
-        is_told.then_some(()).ok_or(output)
-    });
-    reported.await.unwrap();
 }

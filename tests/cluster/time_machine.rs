@@ -396,7 +396,11 @@ async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
     let claim = || {
         let granted = ctl("lease grant 600");
         let lease = granted.split(' ').nth(1).unwrap().trim_start_matches('0');
-        ctl(&format!("put app/lock/{lease} held --lease={lease}"));
+        let line = format!(
+            "--endpoints={} put --lease={lease} app/lock/{lease}",
+            cluster.url(0)
+        );
+        succeed(command(&line).arg(""));
         format!("app/lock/{lease}")
     };
     let first = claim();
@@ -408,7 +412,7 @@ async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
         ctl(&format!("revert app/ --prefix --to={good} {flags}"));
         assert_eq!(
             ctl("get app/ --prefix").trim(),
-            format!("app/config\ngood\n{holder}\nheld")
+            format!("app/config\ngood\n{holder}")
         );
     }
 }

@@ -45,12 +45,12 @@ fn link(member: &LinksResponse, peer: &PeerLink) -> Vec<Finding> {
         }];
     }
     let mut found = Vec::new();
-    if !peer.error.is_empty() {
+    if !peer.error.is_empty() && peer.dial_error.is_empty() {
         let cause = plain(peer.error.as_bytes());
         found.push(Finding {
             kind: "no-reconnect",
             problem: format!("{from} could not connect to {to} again: {cause}"),
-            next: "restart no member until their peer certificates and CA files agree".to_owned(),
+            next: format!("restart no member, and {check}"),
         });
     }
     if !peer.dial_error.is_empty() {

@@ -27,7 +27,7 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
         on_release();
         // The source can return on an older or an empty volume.
         sleep(WATCH_PAUSE).await;
-        while !is_source_open(session).await.unwrap_or(false) {
+        while !may_be_open(session).await.unwrap_or(false) {
             sleep(WATCH_PAUSE).await;
         }
     }
@@ -117,8 +117,12 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
     Ok(reply.phase() == MovePhase::Deposed)
 }
 
-async fn is_source_open(local: &Local) -> Result<bool> {
-    takes_writes(local, &*local.link()?.source_or_successor().await?).await
+async fn may_be_open(local: &Local) -> Result<bool> {
+    let link = local.link()?;
+    match link.source_or_successor().await {
+        Ok(cluster) => takes_writes(local, &cluster).await,
+        Err(_) => Ok(is_failover(local) && link.is_answered().await),
+    }
 }
 
 /// Whether `cluster` takes writes, or gets them from a third one.

@@ -267,6 +267,7 @@ impl Plan {
             stalls: self.peer_calls.stalls.clone(),
             replica: Arc::new(replica),
             serves_clients: Arc::new(true.into()),
+            redial_failures: Arc::default(),
             is_outnumbered: Arc::default(),
             requires_auth: config.extended().root_password_file.is_some(),
             closing: self.parts.hub.closed(),

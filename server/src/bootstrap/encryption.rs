@@ -2,8 +2,11 @@
 //! conversion of a plain directory, and rotation while the member runs.
 
 use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -149,10 +152,10 @@ impl Encryption {
 
     /// Rotates whenever the key file gets a new first key. Runs until dropped.
     pub(super) async fn follow_key_file(self) {
-        let mut last_failure = String::new();
+        let (mut last_failure, was_lost) = (String::new(), Arc::new(AtomicBool::new(false)));
         loop {
-            let own = self.clone();
-            let rotated = blocking::spawn(move || own.rotate(&own.key_file)).await;
+            let (own, was_lost) = (self.clone(), Arc::clone(&was_lost));
+            let rotated = blocking::spawn(move || own.rotate(&was_lost)).await;
             let Ok(rotated) = rotated else { return };
             self.archive_keys.lock().is_file_rejected = rotated.is_err();
             match rotated.map_err(|error| error_chain(&error)) {
@@ -168,9 +171,20 @@ impl Encryption {
         }
     }
 
-    fn rotate(&self, key_file: &Path) -> Result<bool, encryption::Error> {
-        let file = KeyFile::read(key_file)?;
+    fn rotate(&self, was_lost: &AtomicBool) -> Result<bool, encryption::Error> {
+        let file = KeyFile::read(&self.key_file)?;
         let is_rotated = self.keyring.rotate(&self.member_directory, &file)?;
+        // Memory has the only copy of the data keys then. The second look comes after the file
+        // check has stopped a member whose whole directory is being deleted or replaced.
+        let is_lost = !matches!(
+            Keyring::open(&self.member_directory, Some(&file)),
+            Ok(Some(_))
+        );
+        if was_lost.swap(is_lost, Ordering::Relaxed) && is_lost {
+            self.keyring
+                .save(&self.member_directory, self.keyring.is_converted())?;
+            tracing::warn!("member/keyring was missing or damaged, and is written again");
+        }
         self.archive_keys.lock().accepted = Some(file);
         Ok(is_rotated)
     }

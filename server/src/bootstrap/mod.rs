@@ -30,6 +30,7 @@ mod managed;
 mod metrics;
 mod mixed_up;
 mod probe;
+mod redials;
 mod registry;
 mod root_user;
 mod running_quorum;

@@ -283,6 +283,7 @@ async fn open_and_start(
     let core = plan.assemble(&config, &stores, &node, peers, source);
     super::managed::rivals::begin_checks(&config, &core.context).await;
     super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone());
+    super::redials::spawn(&core.context);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {

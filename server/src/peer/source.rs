@@ -104,7 +104,9 @@ impl Dial for SourceDialer {
                 .await;
             // tonic's own texts say only that the transport failed.
             let cause = |error| {
-                io::Error::other(
+                let kind = causes(&error).find_map(|it| it.downcast_ref().map(io::Error::kind));
+                io::Error::new(
+                    kind.unwrap_or(io::ErrorKind::Other),
                     causes(&error)
                         .last()
                         .map(ToString::to_string)

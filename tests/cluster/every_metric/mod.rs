@@ -15,6 +15,7 @@ mod moving;
 mod observer;
 mod one_member;
 mod outages;
+mod redials;
 mod set_aside;
 mod snapshots;
 mod unattended;
@@ -44,6 +45,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(moving::its_fence_is_lifted(&observer)),
         Box::pin(outages::members_fail(&observer)),
         Box::pin(outages::a_state_differs(&observer)),
+        Box::pin(redials::a_ca_file_is_replaced(&observer)),
         Box::pin(set_aside::the_operator_deletes_it(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),
         Box::pin(unattended::it_helps_itself(&observer)),

@@ -198,6 +198,7 @@ async fn a_new_standby_does_not_pass_for_the_lost_primary() {
     put(&b, 0, "k", "v").await;
     assert_same(&b, &c).await;
     problem(&b, "never deposed").await;
+    eventually(&c, "move rehearse", "never deposed").await;
     eventually(&b, "move finish --yes", "the failover is complete").await;
     assert_eq!(moving::status(&b, 0).await.unwrap().problem, "");
 }

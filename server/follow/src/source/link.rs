@@ -274,11 +274,17 @@ impl Link {
         }
     }
 
-    /// Whether any other cluster answers now, if only to refuse the login.
+    /// Whether any other cluster answers now, if only to refuse the login or a certificate.
     pub(crate) async fn is_answered(&self) -> bool {
-        let greetings = (0..self.source.endpoints.len()).map(|position| self.greet(position));
-        let is_answer = |it| std::future::ready(matches!(it, Ok(_) | Err(Error::Denied { .. })));
-        FuturesUnordered::from_iter(greetings).any(is_answer).await
+        let answers = async |position| match self.greet(position).await {
+            Ok(_) | Err(Error::Denied { .. }) => true,
+            Err(_) => {
+                let dialled = timeout(DIAL_TIMEOUT, self.source.dial.connect(position)).await;
+                matches!(dialled, Ok(Err(it)) if it.kind() == std::io::ErrorKind::InvalidData)
+            }
+        };
+        let answers = FuturesUnordered::from_iter((0..self.source.endpoints.len()).map(answers));
+        answers.any(std::future::ready).await
     }
 
     /// Connects to any cluster but this one. The flag says that a voter with a leader answers.

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind, move_request};
+use quoin_proto::quoinapipb::{
+    MovePhase, MoveStatusResponse, SourceKind, finding::Kind, move_request,
+};
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
 use quoin_state::cluster::{Feature, unix_milliseconds};
 use quoin_state::moving::{MoveStep, Opening};
@@ -103,6 +105,14 @@ impl Verb {
     }
 
     fn check_primary(&mut self, status: &MoveStatusResponse) {
+        // As a standby, the source would no longer look for its own former primary.
+        let has_third = ![0, self.local.cluster_id].contains(&status.source_cluster_id);
+        if has_third && status.source_kind() == SourceKind::Quoin && !status.problem.is_empty() {
+            self.note(
+                Kind::Obstacle,
+                format!("the source reports: {}", status.problem),
+            );
+        }
         if status.phase() != MovePhase::Open {
             self.note(
                 Kind::Failure,

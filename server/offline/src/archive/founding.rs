@@ -159,10 +159,15 @@ impl History {
     pub fn superseded(&self, sites: &[u64]) -> Result<Option<String>, quoin_archive::Error> {
         let owner = &self.newest.timeline;
         let record = |timeline: &Timeline| format!("{}/superseded.json", timeline.id());
+        let mut lasts = Vec::new();
         for &site in sites {
-            let Some(id) = owner.last_of_site(site)?.filter(|id| id != owner.id()) else {
-                continue;
-            };
+            lasts.extend(owner.last_of_site(site)?.map(|id| (site, id)));
+        }
+        // The owner ran here. A host that was off its list meanwhile has an outdated record.
+        if lasts.iter().any(|(_, id)| id == owner.id()) {
+            lasts.clear();
+        }
+        for (site, id) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
             if last.is_superseded()? {
                 return Ok(Some(record(&last)));

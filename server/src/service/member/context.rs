@@ -63,6 +63,8 @@ pub(crate) struct Context {
     pub(crate) serves_clients: Arc<std::sync::atomic::AtomicBool>,
     /// See `bootstrap/managed/rivals`.
     pub(crate) is_outnumbered: Arc<std::sync::atomic::AtomicBool>,
+    /// By member id; see `bootstrap/redials`.
+    pub(crate) redial_failures: Arc<parking_lot::Mutex<std::collections::BTreeMap<u64, String>>>,
     /// `--root-password-file` is set.
     pub(crate) requires_auth: bool,
 }

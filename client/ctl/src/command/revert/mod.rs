@@ -149,6 +149,14 @@ fn show(mut text: String, plan: &Plan, count: usize, is_json: bool) -> Result<()
     {
         crate::complain(&warning);
     }
+    let is_leased =
+        |it: &&Change| !it.lease_gone && it.before.iter().chain(&it.after).any(|it| it.lease != 0);
+    if let count @ 1.. = plan.changes.iter().filter(is_leased).count() {
+        crate::complain(&format!(
+            "Warning: {count} of these keys have a live lease. If one is a lock or names a leader, \
+             the revert can give it a second holder, or a former one."
+        ));
+    }
     Ok(())
 }
 

@@ -36,11 +36,17 @@ pub(super) fn difference(change: &Change) -> Difference<'_> {
 }
 
 /// A claim to a lock or an election is named after its lease. Deleting it would admit a second
-/// holder, and restoring it would block the others.
+/// holder, and restoring it would block the others. One with a value may as well be a service's
+/// registration, which a revert is to bring back.
 pub(super) fn is_claim(change: &Change) -> bool {
-    let mut pairs = change.before.iter().chain(&change.after);
-    let names_lease = |it: &KeyValue| it.key.ends_with(format!("/{:x}", it.lease).as_bytes());
-    !change.lease_gone && pairs.any(|it| it.lease != 0 && names_lease(it))
+    let pair = match (&change.before, &change.after) {
+        (None, Some(held)) => held,
+        (Some(released), None) if released.value.is_empty() && !change.lease_gone => released,
+        _ => return false,
+    };
+    let sign = if pair.lease < 0 { "-" } else { "" };
+    let name = format!("/{sign}{:x}", pair.lease.unsigned_abs());
+    pair.lease != 0 && pair.key.ends_with(name.as_bytes())
 }
 
 impl Plan {

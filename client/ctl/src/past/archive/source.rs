@@ -226,7 +226,7 @@ pub(crate) fn is_undelivered(fault: &Fault) -> bool {
 }
 
 pub(crate) fn warn_of_timeline(catalog: &Catalog) {
-    if catalog.is_superseded && catalog.role >= Role::Owner {
+    if catalog.is_superseded && (catalog.role >= Role::Owner || catalog.follower.is_none()) {
         crate::complain(&format!(
             "Warning: the cluster of timeline {} has left its writes to a standby. For any point \
              since then, use that standby's archive or timeline.",
