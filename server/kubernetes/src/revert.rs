@@ -73,6 +73,23 @@ pub struct Difference<'a> {
 }
 
 impl Difference<'_> {
+    /// Whether the key, which has or had the live `lease`, is a claim to a lock or an election.
+    ///
+    /// A claim is named after its lease. Deleting it would admit a second holder, and restoring it
+    /// would block the others. A deleted one with a value may as well be a service's registration,
+    /// which a revert is to bring back.
+    pub fn is_claim(&self, lease: i64) -> bool {
+        let sign = if lease < 0 { "-" } else { "" };
+        lease != 0
+            && matches!(
+                (self.past, self.present),
+                (None, Some(_)) | (Some([]), None)
+            )
+            && self
+                .key
+                .ends_with(format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes())
+    }
+
     /// The uid of an object that was deleted and made again, and that gets its old uid back. The
     /// garbage collector sees an update there, and never deletes that uid's dependents.
     pub fn lost_uid(self) -> Option<String> {

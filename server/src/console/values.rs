@@ -65,6 +65,8 @@ struct ReviewRequest {
 struct Change {
     before: Option<Pair>,
     after: Option<Pair>,
+    #[serde(default)]
+    lease_gone: bool,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +74,8 @@ struct Pair {
     key: Stored,
     #[serde(default)]
     value: Stored,
+    #[serde(default)]
+    lease: String,
 }
 
 /// A key or its value; base64 in a request.
@@ -142,7 +146,10 @@ fn review_revert(
             past: past.map(|pair| &*pair.value.0),
             present: present.map(|pair| &*pair.value.0),
         };
+        let lease = past.or(present).and_then(|pair| pair.lease.parse().ok());
+        let is_claim = !change.lease_gone && difference.is_claim(lease.unwrap_or(0));
         let (left, value) = match difference.verdict(&scope) {
+            _ if is_claim && !is_named => (Some("Left to the holders of locks"), None),
             Verdict::Revert => (None, None),
             Verdict::Leave(reason) => (Some(reason), None),
             Verdict::Rewrite(value) => (None, Some(STANDARD.encode(value))),
@@ -184,6 +191,28 @@ mod tests {
                 assert_eq!(reply[field]["redacted"], !reveal, "{reply}");
                 assert_eq!(reply.to_string().contains("c2VjcmV0"), reveal, "{reply}");
             }
+        }
+    }
+
+    #[test]
+    fn a_revert_leaves_claims_and_restores_registrations() {
+        for (side, key, lease, value, is_left) in [
+            ("after", "lock/4d", "77", "", true),
+            ("after", "election/-4d", "-77", "eA==", true),
+            ("before", "lock/4d", "77", "", true),
+            ("before", "service/4d", "77", "eA==", false),
+            ("after", "lock/4d", "78", "", false),
+            ("after", "item/0", "0", "", false),
+        ] {
+            let change =
+                json!({side: {"key": STANDARD.encode(key), "lease": lease, "value": value}});
+            let request = json!({"changes": [change], "is_named": false, "lost_uids": []});
+            let reply = call("value/review-revert", &request);
+            assert_eq!(
+                reply["reviews"][0]["left"].is_string(),
+                is_left,
+                "{request}"
+            );
         }
     }
 

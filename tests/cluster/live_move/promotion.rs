@@ -6,6 +6,7 @@ use std::{
     process::Command,
 };
 
+use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options, files_under};
@@ -227,6 +228,13 @@ async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_t
     take_archive(&mut standby, &url, "100000000").await;
     source.start_all().unwrap();
     wait_logged(&source, "had left its writes to a standby").await;
+    // One host with the old record is enough, unless the owner has run on another that is listed.
+    let history = History::find(quoin_archive::storage::open(&url.parse().unwrap()).unwrap());
+    let (history, name) = (history.unwrap().unwrap(), record.file_stem().unwrap());
+    let old = u64::from_str_radix(&name.to_str().unwrap()["site-".len()..], 16).unwrap();
+    assert!(history.superseded(&[1, old]).unwrap().is_some());
+    history.newest.timeline.write_site(1).unwrap();
+    assert_eq!(history.superseded(&[1, old]).unwrap(), None);
     fs::remove_file(record).unwrap();
     moving::wait_phase(&source, MovePhase::Deposed)
         .await
@@ -265,7 +273,7 @@ async fn a_promotion_skips_the_revisions_of_a_restored_source_that_is_lost_again
     let restored = put(&source, 0, "k", "restored").await;
     problem(&standby, "not to the source").await;
     source.kill_all().unwrap();
-    eventually(&standby, "move promote", "its revisions are skipped").await;
+    eventually(&standby, "move promote", "had reached revision").await;
     restart(&mut standby, &[]).await;
     force(&standby, Verb::Promote).await;
     assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);

@@ -223,13 +223,21 @@ async fn a_primary_that_refuses_the_login_is_not_given_up() {
 
 #[tokio::test]
 async fn the_archive_exposes_a_former_primary_on_an_old_volume_or_as_a_copy() {
+    tokio::join!(depose_and_revive(false), depose_and_revive(true));
+}
+
+async fn depose_and_revive(forks: bool) {
     let archive = tempfile::tempdir().unwrap();
     let (mut a, mut b, url) = pair_with_archive(archive.path()).await;
-    // After any later upload, the copy would show as a fork instead.
+    if forks {
+        copy_volume(&mut a).await;
+    }
     wait_archived(&a, put(&a, 0, "k", "v").await).await;
     a.kill_all().unwrap();
     force(&b, Verb::Promote).await;
-    copy_stopped_volume(&a);
+    if !forks {
+        copy_stopped_volume(&a);
+    }
     a.start_all().unwrap();
     wait_object(archive.path(), "/superseded.json").await;
     let (_, _, warning) = finish(&mut command(&format!("archive verify {url}")), "");
@@ -238,6 +246,9 @@ async fn the_archive_exposes_a_former_primary_on_an_old_volume_or_as_a_copy() {
     return_on_copy(&mut a);
     wait_logged(&a, "takes them on older volumes").await;
     eventually(&a, "status", "an unattended restore would not").await;
+    if forks {
+        return;
+    }
     lose_disk(&mut a, 0);
     a.set_flags(
         0,
@@ -250,4 +261,17 @@ async fn the_archive_exposes_a_former_primary_on_an_old_volume_or_as_a_copy() {
     fs::create_dir(archive.path().join("new")).unwrap();
     a.start_all().unwrap();
     wait_logged(&a, "had left its writes to a standby").await;
+}
+
+#[tokio::test]
+async fn finishing_a_migration_does_not_hide_an_etcd_without_a_fence() {
+    let (mut etcd, quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    put(&etcd, 0, "k", "v").await;
+    assert_same(&etcd, &quoin).await;
+    force(&quoin, Verb::Cut).await;
+    return_on_copy(&mut etcd);
+    problem(&quoin, "is not fenced").await;
+    let told = ctl(&quoin, "move finish --yes").unwrap();
+    assert!(told.contains("is not fenced"), "{told}");
 }

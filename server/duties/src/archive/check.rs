@@ -88,8 +88,8 @@ async fn check(
     standing: Standing,
     failures_count: Option<u32>,
 ) -> Result<(), Error> {
-    if standby::is_revived(worker, &chain.timeline).await? {
-        return Err(Error::Revived(chain.timeline.id().to_owned()));
+    if let Some(id) = standby::revived(worker, &chain.timeline).await? {
+        return Err(Error::Revived(id));
     }
     let (timeline, began) = (chain.timeline.clone(), Instant::now());
     let archived = chain.head.end;

@@ -120,7 +120,7 @@ async fn look(
     worker.member.gate.pass().await?;
     standby::note_site(worker, timeline).await?;
     standby::note(worker, timeline).await?;
-    if standby::is_revived(worker, timeline).await? {
+    if standby::revived(worker, timeline).await?.is_some() {
         worker.requests.lock().is_check_due = true;
     }
     let timeline = timeline.clone();

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Followed, Timeline};
+use quoin_archive::{Followed, Parent, Timeline};
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
@@ -59,13 +59,25 @@ pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<()
     worker.run(note).await
 }
 
-/// Whether this cluster takes writes although its timeline records that it had left them to a
-/// standby. Its volumes are then from before that.
-pub(super) async fn is_revived(worker: &Worker, timeline: &Timeline) -> Result<bool, Error> {
+/// The timeline which records that this cluster had left its writes to a standby, if it takes them
+/// all the same. Its volumes are then from before that, so it may have forked from that timeline.
+pub(super) async fn revived(worker: &Worker, timeline: &Timeline) -> Result<Option<String>, Error> {
     let (moving, timeline) = (worker.member.moving.mark(), timeline.clone());
-    let recorded = worker.run(move |_| Ok(timeline.superseded_in()?)).await?;
-    let is_unchanged = worker.member.moving.mark().epoch == moving.epoch;
-    Ok(moving.takes_writes() && is_unchanged && recorded >= Some(moving.epoch))
+    let parent: Option<Parent> = worker.member.note(timeline.id());
+    let storage = Arc::clone(&worker.archive.target.storage);
+    let (parent, epoch) = (
+        parent.map(|it| Timeline::new(storage, &it.timeline)),
+        moving.epoch,
+    );
+    let found = worker.run(move |_| {
+        if timeline.superseded_in()? >= Some(epoch) {
+            return Ok(Some(timeline));
+        }
+        // The parent's folder may be in cold storage.
+        Ok(parent.filter(|it| it.superseded_in().is_ok_and(|it| it >= Some(epoch))))
+    });
+    let found = found.await?.map(|it| it.id().to_owned());
+    Ok(found.filter(|_| moving.takes_writes() && worker.member.moving.mark().epoch == epoch))
 }
 
 /// Whether a standby of this cluster takes the writes, or may do so at any moment.

@@ -277,7 +277,7 @@ impl Link {
     /// Whether any other cluster answers now, if only to refuse the login or a certificate.
     pub(crate) async fn is_answered(&self) -> bool {
         let answers = async |position| match self.greet(position).await {
-            Ok(_) | Err(Error::Denied { .. }) => true,
+            Ok(_) | Err(Error::Denied { .. } | Error::Call { .. }) => true,
             Err(_) => {
                 let dialled = timeout(DIAL_TIMEOUT, self.source.dial.connect(position)).await;
                 matches!(dialled, Ok(Err(it)) if it.kind() == std::io::ErrorKind::InvalidData)

@@ -56,7 +56,14 @@ impl Verb {
             0 => BUMP_REVISION,
             given => given,
         };
-        let bump = bump.saturating_add(self.note_restored_source(revision).await);
+        let bump = bump
+            .checked_add(self.note_restored_source(revision).await)
+            .unwrap_or_else(|| {
+                let text =
+                    "a promotion cannot skip that far; restart all watchers, or they miss writes";
+                self.note(Kind::Obstacle, text);
+                u32::MAX
+            });
         if revision + i64::from(bump) <= figures.source_revision {
             self.note(
                 Kind::Failure,
@@ -127,8 +134,7 @@ impl Verb {
             return 0;
         };
         let text = format!(
-            "a cluster in the source's place had reached revision {reached}; its writes are lost \
-             too, and its revisions are skipped"
+            "a cluster in the source's place had reached revision {reached}; its writes are lost"
         );
         self.note(Kind::Obstacle, text);
         u32::try_from(reached - revision).unwrap_or(u32::MAX)
@@ -195,7 +201,7 @@ impl Verb {
         if !is_released && self.is_source_answering().await {
             self.note(
                 Kind::Failure,
-                "the old source answers, and is not deposed; stop it for good first",
+                "the old source answers, and is not deposed by this cluster; stop it for good first",
             );
             return Ok(());
         }
@@ -209,9 +215,9 @@ impl Verb {
     }
 
     pub(super) async fn finish(&mut self) -> Result<()> {
-        // The list of stray revisions stays until --follow is removed.
+        // A report of stray revisions or of another history stays until --follow is removed.
         let mark = self.local.mark();
-        if mark.stray_revision == 0 {
+        if mark.stray_revision == 0 && (!mark.is_halted || mark.has_way_back()) {
             self.local.commit(MoveStep::Close(String::new())).await?;
         }
         let (closed, mut figures) = (Instant::now(), self.local.figures.subscribe());

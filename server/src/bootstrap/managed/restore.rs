@@ -79,27 +79,20 @@ fn check_other_side(
     let sites = super::restore_flags::sites(config);
     let superseded = history.superseded(if is_own { &sites } else { &[] });
     let superseded = superseded.map_err(|error| failure(url, &error.into()))?;
-    let had_opened = history
-        .newest
-        .followed_until
-        .is_some_and(|it| it != i64::MAX);
+    let end = history.newest.end().revision;
     match (config.extended().follow.is_some(), superseded) {
         (false, None) => Ok(()),
-        (true, None) if had_opened => Err(format!(
-            "{url} has a history with writes from after a cutover or promotion, which the former \
-             source lacks; remove --follow to restore the archive. Only if the followed cluster \
-             takes the writes now, give another --archive to follow again"
-        )),
         (true, _) => Err(format!(
-            "{url} has a history, and it is unknown whether the followed cluster is newer; give \
-             another --archive to follow again, or if that cluster is gone for good, remove \
-             --follow to restore the archive"
+            "{url} has a history, and it is unknown whether the followed cluster is newer; compare \
+             its revision with the archive's {end}. If it is behind or gone for good, remove \
+             --follow to restore the archive. Otherwise keep its data: promote it if it is a \
+             standby, and give another --archive to follow again"
         )),
         (false, Some(object)) => Err(format!(
             "{url}: this cluster had left its writes to a standby; follow that one with --follow \
              and no --archive. If it is lost too, restore only one of the two: for this one, give \
-             a new --archive, and the other's as --restore-from. Only if it has none, give up its \
-             writes by deleting the object {object}"
+             a new --archive, and the other's as --restore-from. Only if it has none beyond \
+             revision {end}, give up its writes by deleting the object {object}"
         )),
     }
 }

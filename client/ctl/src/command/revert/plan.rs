@@ -35,18 +35,9 @@ pub(super) fn difference(change: &Change) -> Difference<'_> {
     }
 }
 
-/// A claim to a lock or an election is named after its lease. Deleting it would admit a second
-/// holder, and restoring it would block the others. One with a value may as well be a service's
-/// registration, which a revert is to bring back.
 pub(super) fn is_claim(change: &Change) -> bool {
-    let pair = match (&change.before, &change.after) {
-        (None, Some(held)) => held,
-        (Some(released), None) if released.value.is_empty() && !change.lease_gone => released,
-        _ => return false,
-    };
-    let sign = if pair.lease < 0 { "-" } else { "" };
-    let name = format!("/{sign}{:x}", pair.lease.unsigned_abs());
-    pair.lease != 0 && pair.key.ends_with(name.as_bytes())
+    let pair = change.before.as_ref().or(change.after.as_ref());
+    !change.lease_gone && pair.is_some_and(|it| difference(change).is_claim(it.lease))
 }
 
 impl Plan {

@@ -153,6 +153,7 @@ fn backup(survey: &Survey) -> Option<(i64, f64, Option<String>)> {
     let highest = |name| {
         survey
             .answers()
+            .filter(|it| it.has_leader() || !survey.has_quorum())
             .filter_map(|it| it.metrics.value(name))
             .reduce(f64::max)
     };
