@@ -1,14 +1,7 @@
 //! Encryption at rest in a member's life: the check of the key before anything is changed, the
 //! conversion of a plain directory, and rotation while the member runs.
 
-use std::{
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
@@ -152,18 +145,23 @@ impl Encryption {
 
     /// Rotates whenever the key file gets a new first key. Runs until dropped.
     pub(super) async fn follow_key_file(self) {
-        let (mut last_failure, was_lost) = (String::new(), Arc::new(AtomicBool::new(false)));
+        let (mut last_failure, mut was_lost) = (String::new(), false);
         loop {
-            let (own, was_lost) = (self.clone(), Arc::clone(&was_lost));
-            let rotated = blocking::spawn(move || own.rotate(&was_lost)).await;
-            let Ok(rotated) = rotated else { return };
-            self.archive_keys.lock().is_file_rejected = rotated.is_err();
-            match rotated.map_err(|error| error_chain(&error)) {
-                Ok(true) => tracing::info!(key = self.keyring.key_id(), "rotated encryption key"),
-                Ok(false) => last_failure.clear(),
-                Err(error) if error == last_failure => {}
-                Err(error) => {
-                    tracing::error!(error, "the key file is unusable; fix it before a restart");
+            let own = self.clone();
+            let looked = blocking::spawn(move || {
+                let file = own
+                    .rotate()
+                    .map_err(|it| ("the key file is unusable", it))?;
+                let kept = own.keep_keyring(&file, was_lost);
+                kept.map_err(|it| ("member/keyring is lost, and cannot be written", it))
+            });
+            let Ok(looked) = looked.await else { return };
+            self.archive_keys.lock().is_file_rejected = looked.is_err();
+            match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {
+                Ok(is_lost) => (was_lost, last_failure) = (is_lost, String::new()),
+                Err((_, error)) if error == last_failure => {}
+                Err((problem, error)) => {
+                    tracing::error!(error, "{problem}; fix it before a restart");
                     last_failure = error;
                 }
             }
@@ -171,21 +169,27 @@ impl Encryption {
         }
     }
 
-    fn rotate(&self, was_lost: &AtomicBool) -> Result<bool, encryption::Error> {
+    fn rotate(&self) -> Result<KeyFile, encryption::Error> {
         let file = KeyFile::read(&self.key_file)?;
         let is_rotated = self.keyring.rotate(&self.member_directory, &file)?;
-        // Memory has the only copy of the data keys then. The second look comes after the file
-        // check has stopped a member whose whole directory is being deleted or replaced.
-        let is_lost = !matches!(
-            Keyring::open(&self.member_directory, Some(&file)),
-            Ok(Some(_))
-        );
-        if was_lost.swap(is_lost, Ordering::Relaxed) && is_lost {
-            self.keyring
-                .save(&self.member_directory, self.keyring.is_converted())?;
+        self.archive_keys.lock().accepted = Some(file.clone());
+        if is_rotated {
+            tracing::info!(key = self.keyring.key_id(), "rotated encryption key");
+        }
+        Ok(file)
+    }
+
+    /// Writes a lost keyring again, because memory has the only copy of the data keys then.
+    /// Returns whether it is still lost.
+    fn keep_keyring(&self, file: &KeyFile, was_lost: bool) -> Result<bool, encryption::Error> {
+        let directory = &self.member_directory;
+        let is_lost = !matches!(Keyring::open(directory, Some(file)), Ok(Some(_)));
+        // By the second look, the file check has stopped a member whose whole directory is being
+        // deleted or replaced.
+        if is_lost && was_lost {
+            self.keyring.save(directory, self.keyring.is_converted())?;
             tracing::warn!("member/keyring was missing or damaged, and is written again");
         }
-        self.archive_keys.lock().accepted = Some(file);
-        Ok(is_rotated)
+        Ok(is_lost && !was_lost)
     }
 }

@@ -13,6 +13,7 @@ mod archive;
 mod backend_upkeep;
 mod budget_metrics;
 mod core;
+mod credential_files;
 mod data;
 mod discovery;
 mod encryption;

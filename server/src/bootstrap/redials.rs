@@ -2,6 +2,9 @@
 //!
 //! Those outlive a bad certificate, firewall rule or DNS record. The fault would otherwise show at
 //! the next restart or election, which needs new connections, and stop all writes.
+//!
+//! Raft's links dial again only when they must, because peers act on those dials: a failure makes
+//! the peer call back and a leader hand over. A question for the roster has no such effect.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -169,6 +169,7 @@ pub fn start_embedded(
             );
         }
         super::watchdog::spawn(&config, &server.context).map_err(StartError::Thread)?;
+        super::credential_files::spawn_checks(&config, &server.context);
         server.root_password = root_password;
         voters::spawn_list_check(&config, &server.context, &server.context.tasks);
         server.anchors.extend(anchors);

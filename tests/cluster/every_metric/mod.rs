@@ -41,6 +41,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(budgets::a_client_stalls(&observer)),
         Box::pin(fork::two_members_are_forced(&observer)),
         Box::pin(key_file::it_is_lost_and_found(&observer)),
+        Box::pin(key_file::a_jwt_secret_is_lost(&observer)),
         Box::pin(logs::an_output_is_full(&observer)),
         Box::pin(moving::its_fence_is_lifted(&observer)),
         Box::pin(outages::members_fail(&observer)),

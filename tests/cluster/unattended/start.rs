@@ -53,6 +53,20 @@ async fn no_client_is_served_before_authentication_is_on_and_root_keeps_its_pass
 }
 
 #[tokio::test]
+async fn a_deleted_password_file_is_reported_before_the_next_start() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "secret").unwrap();
+    let flag = format!("--root-password-file={}", file.path().display());
+    let mut cluster = Cluster::prepare(Options::new(1).flags([flag])).unwrap();
+    cluster.start_all().unwrap();
+    crate::managed::wait_logged(&cluster, "ready to serve client requests").await;
+    drop(file);
+    crate::managed::wait_logged(&cluster, "cannot load a credential").await;
+    assert!(ctl(&cluster, "--user=root:secret get k").is_ok());
+    assert!(ctl(&cluster, "--user=root:secret status").is_err());
+}
+
+#[tokio::test]
 async fn a_series_of_snapshots_ends_with_its_history() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("new.db").display().to_string();

@@ -279,6 +279,16 @@ impl Findings {
                         encryption status' names";
             self.add("key-file", problem, next);
         }
+        let credentials = metrics.samples("quoin_credential_file_failing");
+        for (labels, _) in credentials.filter(|it| it.1 > 0.0) {
+            let flag = shown(labels);
+            let problem = format!("{name} cannot load a file ({flag}), and would not start again");
+            self.add(
+                "credential-file",
+                problem,
+                "put back the file that its log names",
+            );
+        }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {
             let when = match days {
                 ..0.0 => "has expired".to_owned(),
