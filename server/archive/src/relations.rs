@@ -143,6 +143,41 @@ impl Timeline {
         document::write(self.storage(), &self.document("superseded"), &epoch)
     }
 
+    /// Whether a standby followed the cluster in its last hour. A damaged record counts too.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_standby(&self) -> Result<bool, Error> {
+        self.has_document("standby")
+    }
+
+    /// Whether [`Self::has_standby`] was ever true.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_had_standby(&self) -> Result<bool, Error> {
+        self.has_document("paired")
+    }
+
+    /// Records that a standby follows the cluster.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_standby(&self) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("standby"), &true)?;
+        document::write(self.storage(), &self.document("paired"), &true)
+    }
+
+    /// Records that none follows it any longer.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn delete_standby(&self) -> Result<(), Error> {
+        let names = [self.document("standby")];
+        let deleted = self.storage().delete(&names);
+        deleted.map_err(Error::storage("delete", &names[0]))
+    }
+
     /// The last timeline in this archive of the host with the fingerprint `site`, if it has had or
     /// been a standby. Empty members know their hosts, but not their former cluster id.
     ///
@@ -224,6 +259,12 @@ impl Timeline {
 
     fn epoch_document(&self, epoch: EpochId) -> String {
         self.document(&format!("epochs/{}", epoch_text(epoch)))
+    }
+
+    fn has_document(&self, stem: &str) -> Result<bool, Error> {
+        let name = self.document(stem);
+        let found = self.storage().exists(&name);
+        found.map_err(Error::storage("read", &name))
     }
 
     fn document(&self, stem: &str) -> String {

@@ -120,6 +120,7 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
     {
         return Err(Error::DeposedBy(heir.cluster_id));
     }
+    local.moving.hear_standby();
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
     let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
     let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);

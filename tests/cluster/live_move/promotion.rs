@@ -157,26 +157,29 @@ async fn a_standby_keeps_the_writes_that_its_source_has_lost() {
 }
 
 #[tokio::test]
-async fn a_source_that_restores_itself_is_deposed() {
+async fn a_source_with_a_standby_waits_for_leave_to_restore_and_is_deposed() {
     tokio::join!(restore_and_promote(false), restore_and_promote(true));
 }
 
 async fn restore_and_promote(is_restored_first: bool) {
     let archive = tempfile::tempdir().unwrap();
-    let (mut source, standby, _) = pair_with_archive(archive.path()).await;
+    let (mut source, mut standby, _) = pair_with_archive(archive.path()).await;
     put(&source, 0, "k", "v").await;
     assert_same(&source, &standby).await;
-    source.kill_all().unwrap();
-    fs::remove_dir_all(&source.member(0).unwrap().data).unwrap();
+    lose_disk(&mut source, 0);
     if is_restored_first {
-        source.start_all().unwrap();
+        restore_despite(&mut source, archive.path(), "had a standby").await;
         let restored = put(&source, 0, "k", "restored").await;
         eventually(&standby, "move promote", "a promotion deposes it").await;
         force(&standby, Verb::Promote).await;
         assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);
     } else {
         force(&standby, Verb::Promote).await;
-        source.start_all().unwrap();
+        let promoted = put(&standby, 0, "k", "promoted").await;
+        standby.kill_all().unwrap();
+        restore_despite(&mut source, archive.path(), "had a standby").await;
+        assert!(put(&source, 0, "k", "restored").await > promoted + 1_000_000);
+        standby.start_all().unwrap();
     }
     let deposed = moving::wait_phase(&source, MovePhase::Deposed);
     deposed.await.unwrap();
@@ -203,18 +206,15 @@ async fn supersede_and_lose(verb: Verb) {
     if verb == Verb::Promote {
         source.start_all().unwrap();
     }
-    let mut record = wait_object(archive.path(), "/superseded.json").await;
+    let record = wait_object(archive.path(), "/superseded.json").await;
     if verb == Verb::Promote {
         take_archive(&mut standby, &url, "100000000").await;
         source.kill_all().unwrap();
         fs::remove_dir_all(record.parent().unwrap()).unwrap();
-        record = wait_object(archive.path(), "/site-").await;
     }
     standby.kill_all().unwrap();
     lose_disk(&mut source, 0);
-    source.start_all().unwrap();
-    wait_logged(&source, "had left its writes to a standby").await;
-    fs::remove_file(record).unwrap();
+    restore_despite(&mut source, archive.path(), "had left its writes").await;
     source.wait_ready().await.unwrap();
 }
 
@@ -232,9 +232,9 @@ async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_t
     let history = History::find(quoin_archive::storage::open(&url.parse().unwrap()).unwrap());
     let (history, name) = (history.unwrap().unwrap(), record.file_stem().unwrap());
     let old = u64::from_str_radix(&name.to_str().unwrap()["site-".len()..], 16).unwrap();
-    assert!(history.superseded(&[1, old]).unwrap().is_some());
+    assert_eq!(history.superseded(&[1, old]).unwrap().len(), 1);
     history.newest.timeline.write_site(1).unwrap();
-    assert_eq!(history.superseded(&[1, old]).unwrap(), None);
+    assert!(history.superseded(&[1, old]).unwrap().is_empty());
     fs::remove_file(record).unwrap();
     moving::wait_phase(&source, MovePhase::Deposed)
         .await
@@ -269,7 +269,7 @@ async fn a_promotion_skips_the_revisions_of_a_restored_source_that_is_lost_again
     let archive = tempfile::tempdir().unwrap();
     let (mut source, mut standby, _) = pair_with_archive(archive.path()).await;
     lose_disk(&mut source, 0);
-    source.start_all().unwrap();
+    restore_despite(&mut source, archive.path(), "had a standby").await;
     let restored = put(&source, 0, "k", "restored").await;
     problem(&standby, "not to the source").await;
     source.kill_all().unwrap();
@@ -309,7 +309,19 @@ pub(super) async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, Stri
     let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
     let (source, standby) = pair(options, 1).await;
     eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    wait_object(archive, "/paired.json").await;
     (source, standby, url)
+}
+
+/// Starts the empty `cluster`, which must wait for `reason`, and deletes the objects that it names.
+pub(crate) async fn restore_despite(cluster: &mut Cluster, archive: &Path, reason: &str) {
+    cluster.start_all().unwrap();
+    wait_logged(cluster, reason).await;
+    let output = cluster.process(0).unwrap().output();
+    let (_, named) = output.rsplit_once("deleting the object ").unwrap();
+    for name in named.split('"').next().unwrap().split(" and ") {
+        fs::remove_file(archive.join(name)).unwrap();
+    }
 }
 
 pub(super) async fn wait_object(archive: &Path, name: &str) -> PathBuf {

@@ -243,6 +243,7 @@ async fn depose_and_revive(forks: bool) {
     let (_, _, warning) = finish(&mut command(&format!("archive verify {url}")), "");
     assert!(warning.contains("has left its writes"), "{warning}");
     b.kill_all().unwrap();
+    a.set_flags(0, &["--archive-check-interval=0"]).unwrap();
     return_on_copy(&mut a);
     wait_logged(&a, "takes them on older volumes").await;
     eventually(&a, "status", "an unattended restore would not").await;

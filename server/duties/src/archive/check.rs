@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::chain::{Chain, Repair};
 use super::notes::{Checked, Standing};
-use super::{error::Error, standby, worker::Worker};
+use super::{error::Error, worker::Worker};
 
 /// The pause after a failed check doubles up to this, because each may cause a base.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -88,9 +88,6 @@ async fn check(
     standing: Standing,
     failures_count: Option<u32>,
 ) -> Result<(), Error> {
-    if let Some(id) = standby::revived(worker, &chain.timeline).await? {
-        return Err(Error::Revived(id));
-    }
     let (timeline, began) = (chain.timeline.clone(), Instant::now());
     let archived = chain.head.end;
     let read = worker.run(move |worker| {

@@ -14,11 +14,6 @@ pub(super) enum Error {
     Lost,
     #[error("an unattended restore would not choose this cluster's timeline")]
     NotChosen,
-    #[error(
-        "this cluster had left its writes to a standby, and now takes them on older volumes (split \
-         brain); stop it, or if that standby is gone for good, delete {0}/superseded.json"
-    )]
-    Revived(String),
     #[error("cannot commit the archive's progress")]
     Proposal(#[from] ProposalError),
     #[error("cannot confirm the leadership")]

@@ -42,6 +42,7 @@ mod rounds;
 mod shared;
 mod source;
 mod standby;
+mod standby_record;
 mod task;
 mod worker;
 mod writers;

@@ -22,7 +22,8 @@ pub(super) enum Standing {
     Unknown,
     /// An unattended restore takes this cluster's timeline.
     Owner,
-    /// It is the owner, but another cluster is uploading, so a restore would need an operator.
+    /// It is the owner, but another cluster uploads or has taken its writes over. So a restore
+    /// would need an operator.
     Shared,
     /// The archive has another owner, or none.
     Guest,

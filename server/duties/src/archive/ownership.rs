@@ -9,8 +9,9 @@ use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::standby_record::StandbyRecord;
 use super::{error::Error, notes::Standing, source, standby, worker::Worker};
 
 /// The leader looks at the owner and the other timelines after this many intervals.
@@ -71,16 +72,28 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         member, archive, ..
     } = worker;
     let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
+    let standbys = Arc::new(Mutex::new(StandbyRecord::new(Instant::now())));
     loop {
         worker.settled_chain().await;
         let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
         let recorded = stage(&member.moving.mark());
         let looked = async {
-            let (standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
+            let (mut standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
                 log(standing, timeline, &other);
             }
-            member.publish(timeline.id(), &standing).await
+            if let Some(id) = standby::revived(worker, timeline).await? {
+                tracing::error!(
+                    "this cluster had left its writes to a standby, and now takes them on older \
+                     volumes (split brain); stop it, or if that standby is gone for good, delete \
+                     {id}/superseded.json"
+                );
+                if standing == Standing::Owner {
+                    standing = Standing::Shared;
+                }
+            }
+            member.publish(timeline.id(), &standing).await?;
+            standby::note_standbys(worker, timeline, &standbys).await
         };
         if let Err(error) = looked.await {
             let error = archive.count_failure(&error);
@@ -120,9 +133,6 @@ async fn look(
     worker.member.gate.pass().await?;
     standby::note_site(worker, timeline).await?;
     standby::note(worker, timeline).await?;
-    if standby::revived(worker, timeline).await?.is_some() {
-        worker.requests.lock().is_check_due = true;
-    }
     let timeline = timeline.clone();
     worker
         .run(move |worker| {

@@ -20,8 +20,7 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
     let earlier: Option<Parent> = member.note(timeline.id());
     let made_from = Provenance::source_of(&member.backend.read());
     let moving = member.moving.mark();
-    let was_standby = moving.cuts_count > 0 && !moving.is_of_etcd();
-    if earlier.is_none() && made_from.is_none() && !was_standby
+    if earlier.is_none() && made_from.is_none() && !moving.was_standby()
         || timeline.source()?.is_some()
         || timeline.parent()?.is_some()
     {

@@ -29,6 +29,8 @@ const POLL_PAUSE_FACTOR: u32 = 10;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Of a source's problem. In a ring of standbys, the text would grow with each round.
 const PROBLEM_BYTES_MAX: usize = 1000;
+/// The source's archive forgets a standby that is silent for an hour.
+const ANNOUNCEMENT_PAUSE: Duration = Duration::from_secs(300);
 /// Probes that wait for their revision.
 const PROBES_MAX: usize = 600;
 
@@ -220,6 +222,7 @@ impl Following {
                 biased;
                 failed = self.probe() => failed,
                 failed = ancestry::audit(session, source, is_proven) => failed,
+                never = self.repeat_announcement() => Ok(never),
             };
         };
         let link = session.link()?;
@@ -229,6 +232,18 @@ impl Following {
             never = self.poll(polls) => Ok(never),
             never = self.poll_users() => Ok(never),
             () = link.stalls(source) => Err(Error::Stalled(source.endpoint.clone())),
+        }
+    }
+
+    /// Shows the source's leader that this standby lives: another member may serve the stream.
+    async fn repeat_announcement(&self) -> Infallible {
+        loop {
+            sleep(ANNOUNCEMENT_PAUSE).await;
+            // An announcement during a cut raises the fence, which is the cut's own step.
+            if self.session.phase() == MovePhase::Following {
+                // `probe` reports a source that fails.
+                let _ = self.session.announce(&self.source).await;
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use quoin_state::moving::Moving;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{Account, Connection};
-use super::{calls::path, wire::Dial};
+use super::{calls::path, wire::Dial, wire::Wire};
 use crate::error::{Error, Result};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -276,12 +276,18 @@ impl Link {
 
     /// Whether any other cluster answers now, if only to refuse the login or a certificate.
     pub(crate) async fn is_answered(&self) -> bool {
-        let answers = async |position| match self.greet(position).await {
-            Ok(_) | Err(Error::Denied { .. } | Error::Call { .. }) => true,
-            Err(_) => {
-                let dialled = timeout(DIAL_TIMEOUT, self.source.dial.connect(position)).await;
-                matches!(dialled, Ok(Err(it)) if it.kind() == std::io::ErrorKind::InvalidData)
-            }
+        let answers = async |position| match timeout(
+            DIAL_TIMEOUT,
+            self.source.dial.connect(position),
+        )
+        .await
+        {
+            Ok(Ok(wire)) => matches!(
+                self.greet_on(wire, position).await,
+                Ok(_) | Err(Error::Denied { .. } | Error::Call { .. })
+            ),
+            Ok(Err(error)) => error.kind() == std::io::ErrorKind::InvalidData,
+            Err(_) => false,
         };
         let answers = FuturesUnordered::from_iter((0..self.source.endpoints.len()).map(answers));
         answers.any(std::future::ready).await
@@ -292,6 +298,10 @@ impl Link {
         let wire = self
             .reach(position, self.source.dial.connect(position))
             .await?;
+        self.greet_on(wire, position).await
+    }
+
+    async fn greet_on(&self, wire: Box<dyn Wire>, position: usize) -> Result<(Connection, bool)> {
         let endpoint = self.source.endpoints[position].clone();
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {

@@ -126,11 +126,9 @@ impl Verb {
     fn note_lost_restore(&mut self, revision: i64) -> u32 {
         let seen = Note::BumpedRevision.number(&self.local);
         let Some(reached) = seen.filter(|it| *it > revision) else {
-            if Note::SourceTimeline.is_set(&self.local) {
-                let text = "if the source has restored its archive and served clients unseen, \
-                            --bump-revision must pass its revisions too";
-                self.note(Kind::Warning, text);
-            }
+            let text = "if a restored source or another standby has taken writes meanwhile, \
+                        --bump-revision must pass its revisions too";
+            self.note(Kind::Warning, text);
             return 0;
         };
         let text = format!(

@@ -45,6 +45,9 @@ pub struct Catalog {
     pub followed_until: Option<i64>,
     /// See [`Timeline::is_superseded`].
     pub is_superseded: bool,
+    /// See [`Timeline::has_standby`].
+    pub has_standby: bool,
+    has_had_standby: bool,
     /// The lowest revision of this timeline from which a cluster that is no copy was restored.
     pub restored_from: Option<i64>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
@@ -152,6 +155,8 @@ impl Catalog {
             overtaken_time: None,
             followed_until: None,
             is_superseded: false,
+            has_standby: false,
+            has_had_standby: false,
             restored_from: None,
             follower: None,
             link: Link::Continued,
@@ -169,6 +174,8 @@ impl Catalog {
         catalog.overtaken_time = timeline.overtaken_time()?;
         catalog.followed_until = timeline.followed()?.and_then(|it| it.until);
         catalog.is_superseded = timeline.is_superseded()?;
+        catalog.has_standby = timeline.has_standby()?;
+        catalog.has_had_standby = timeline.has_had_standby()?;
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {
@@ -239,7 +246,7 @@ impl Catalog {
 
     /// The revisions that a promotion may have skipped without a record in this timeline.
     pub fn unrecorded_bump(&self) -> i64 {
-        match self.is_superseded || self.followed_until == Some(i64::MAX) {
+        match self.has_had_standby || self.is_superseded || self.followed_until == Some(i64::MAX) {
             true => 2 * super::REVISION_BUMP,
             false => 0,
         }

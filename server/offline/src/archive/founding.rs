@@ -2,6 +2,7 @@
 //!
 //! No operator reads a warning first, so it refuses every case that needs a choice.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::{path::Path, sync::Arc};
 
 use quoin_archive::{Heir, Owner, Parent, Storage, Timeline, site_document};
@@ -150,33 +151,33 @@ impl History {
         Ok(revision)
     }
 
-    /// The object that shows that a standby has taken the writes over, from the owner or from the
+    /// The objects that show that a standby has taken the writes over, from the owner or from the
     /// hosts `sites`. Blocks.
     ///
     /// # Errors
     /// The storage failed.
     #[doc(hidden)]
-    pub fn superseded(&self, sites: &[u64]) -> Result<Option<String>, quoin_archive::Error> {
+    pub fn superseded(&self, sites: &[u64]) -> Result<BTreeSet<String>, quoin_archive::Error> {
         let owner = &self.newest.timeline;
         let record = |timeline: &Timeline| format!("{}/superseded.json", timeline.id());
-        let mut lasts = Vec::new();
+        let mut lasts = BTreeMap::<String, Vec<u64>>::new();
         for &site in sites {
-            lasts.extend(owner.last_of_site(site)?.map(|id| (site, id)));
+            if let Some(id) = owner.last_of_site(site)? {
+                lasts.entry(id).or_default().push(site);
+            }
         }
         // The owner ran here. A host that was off its list meanwhile has an outdated record.
-        if lasts.iter().any(|(_, id)| id == owner.id()) {
+        if lasts.contains_key(owner.id()) {
             lasts.clear();
         }
-        for (site, id) in lasts {
+        let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
+        for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
-            if last.is_superseded()? {
-                return Ok(Some(record(&last)));
-            }
-            if may_be_standby(&last)? || self.has_passed_to_standby(&id)? {
-                return Ok(Some(site_document(site)));
+            if last.is_superseded()? || may_be_standby(&last)? || self.has_passed_to_standby(&id)? {
+                objects.extend(sites.into_iter().map(site_document));
             }
         }
-        Ok(self.newest.is_superseded.then(|| record(owner)))
+        Ok(objects)
     }
 
     /// Whether a former standby has owned the archive since the timeline `id`. Blocks.

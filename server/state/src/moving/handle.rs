@@ -22,6 +22,8 @@ struct Shared {
     /// This and the next are derived from the mark, so that a request takes no lock.
     refuses_writes: AtomicBool,
     may_refuse_writes: AtomicBool,
+    /// Local to the leader, because a repeated announcement is not committed.
+    is_standby_heard: AtomicBool,
 }
 
 impl Moving {
@@ -40,6 +42,16 @@ impl Moving {
     #[inline]
     pub fn may_refuse_writes(&self) -> bool {
         self.shared.may_refuse_writes.load(Ordering::Acquire)
+    }
+
+    /// Notes that a standby has announced itself to this member.
+    pub fn hear_standby(&self) {
+        self.shared.is_standby_heard.store(true, Ordering::Release);
+    }
+
+    /// Whether one has done so since the last call.
+    pub fn take_standby_heard(&self) -> bool {
+        self.shared.is_standby_heard.swap(false, Ordering::AcqRel)
     }
 
     /// Waits for a mark that meets `condition`. Cancel safe.

@@ -95,6 +95,11 @@ impl MoveMark {
         self.source.kind() == SourceKind::Etcd
     }
 
+    /// Whether the cluster has taken the writes over from another Quoin.
+    pub fn was_standby(&self) -> bool {
+        self.cuts_count > 0 && !self.is_of_etcd()
+    }
+
     /// Whether the rollback window is open.
     pub fn has_way_back(&self) -> bool {
         self.way_back_until != 0

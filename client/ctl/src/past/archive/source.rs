@@ -232,6 +232,12 @@ pub(crate) fn warn_of_timeline(catalog: &Catalog) {
              since then, use that standby's archive or timeline.",
             catalog.id()
         ));
+    } else if catalog.has_standby && catalog.role == Role::Owner {
+        crate::complain(&format!(
+            "Note: the cluster of timeline {} has a standby, which may have later writes or be \
+             promoted. So its members do not restore it unattended.",
+            catalog.id()
+        ));
     }
     if catalog.is_distrusted {
         crate::complain(&format!(

@@ -1,0 +1,85 @@
+//! The leader records in the archive that a standby follows this cluster.
+//!
+//! The record makes an unattended restore wait. Empty members cannot ask that standby, which has
+//! later writes than the archive, and which an operator may have promoted.
+
+use std::time::Duration;
+
+use quoin_archive::{Error, Timeline};
+use tokio::time::Instant;
+
+/// Twelve of a standby's announcements. After that the archive is the newer copy, and a dismantled
+/// standby must not hold up restores for ever.
+const SILENCE_MAX: Duration = Duration::from_secs(3600);
+
+/// What one leader has heard of its standbys. A later leader counts the silence anew.
+#[derive(Debug)]
+pub(super) struct StandbyRecord {
+    heard_at: Instant,
+    is_write_due: bool,
+}
+
+impl StandbyRecord {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            heard_at: now,
+            is_write_due: false,
+        }
+    }
+
+    pub(super) fn hear(&mut self, now: Instant) {
+        (self.heard_at, self.is_write_due) = (now, true);
+    }
+
+    /// For a cluster that has had a standby. Blocks.
+    pub(super) fn update(&mut self, timeline: &Timeline, now: Instant) -> Result<(), Error> {
+        let is_recorded = timeline.has_standby()?;
+        if !timeline.has_had_standby()? || self.is_write_due && !is_recorded {
+            timeline.write_standby()?;
+            tracing::info!("this cluster has a standby, so a restore will wait for an operator");
+        } else if is_recorded && now.duration_since(self.heard_at) > SILENCE_MAX {
+            timeline.delete_standby()?;
+            tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
+        }
+        self.is_write_due = false;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quoin_archive::storage::Memory;
+
+    use super::*;
+
+    #[test]
+    fn the_record_lasts_until_one_leader_has_heard_no_standby_for_an_hour() {
+        let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
+        let began = Instant::now();
+        let mut record = StandbyRecord::new(began);
+        for (minute, event, is_recorded) in [
+            (0, "", true),
+            (50, "announcement", true),
+            (100, "election", true),
+            (160, "", true),
+            (161, "", false),
+            (162, "election", false),
+            (163, "announcement", true),
+            (164, "deletion", false),
+            (165, "announcement", true),
+        ] {
+            let now = began + Duration::from_secs(60 * minute);
+            match event {
+                "announcement" => record.hear(now),
+                "election" => record = StandbyRecord::new(now),
+                "deletion" => timeline.delete_standby().unwrap(),
+                _ => {}
+            }
+            record.update(&timeline, now).unwrap();
+            assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");
+            assert!(timeline.has_had_standby().unwrap());
+        }
+    }
+}
