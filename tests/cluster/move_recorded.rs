@@ -13,7 +13,12 @@
 //! `v11-standby` was made alike. Its log has revision 43 in parts, which rewrites 41 values of
 //! 1 MiB with `ignore_value`. Then it has a put of `k`, and the notes and first records of a
 //! second seed, which change `k`.
+//!
+//! `v12-archive` is that of a managed primary with the key `k` and a standby. `v12-standby` is that
+//! standby after it has seen the primary restored, and `v12-promoted` after its promotion. The
+//! primary had stopped before the promotion.
 
+use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
 use quoin_proto::etcdserverpb::{
     HashKvRequest, LeaseLeasesRequest, maintenance_client::MaintenanceClient,
@@ -123,4 +128,37 @@ async fn a_recorded_standby_replays_a_revision_in_parts_and_returns_to_its_old_c
     assert_eq!(promoted.status.unwrap().cut_revision, 44);
     assert_eq!(get(&standby, 0, "k").await.unwrap(), "old");
     assert_eq!(get(&standby, 0, "large/40").await.unwrap().len(), 1 << 20);
+}
+
+#[tokio::test]
+async fn a_recorded_standby_remembers_its_restored_and_undeposed_primary() {
+    let standby = start(Options::new(1), Some("v12-standby"));
+    standby.wait_leader().await.unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(&standby, 0, promote).await.unwrap();
+    assert_eq!(put(&standby, 0, "k", "").await, 4_000_000_003);
+
+    let promoted = start(Options::new(1), Some("v12-promoted"));
+    let text = "never deposed";
+    let named = moving::wait_status(&promoted, text, |it| it.problem.contains(text));
+    named.await.unwrap();
+    assert_eq!(get(&promoted, 0, "k").await.unwrap(), "v");
+}
+
+#[test]
+fn a_recorded_archive_knows_that_its_cluster_had_a_standby() {
+    let folder = tempfile::tempdir().unwrap();
+    unpack(
+        &testdata().join("upgrade/v12-archive.tar.gz"),
+        folder.path(),
+    )
+    .unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let history = History::find(storage).unwrap().unwrap();
+    assert!(history.newest.has_standby);
+    assert_eq!(history.first_revision(), 3_000_000_002);
 }
