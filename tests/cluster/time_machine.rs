@@ -408,11 +408,16 @@ async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
     ctl(&format!("del {first}"));
     let second = claim();
     ctl("put app/config bad");
-    for (flags, holder) in [("--yes", second), ("--yes --exact", first)] {
+    for (flags, holder) in [("--yes", &second), ("--yes --exact", &first)] {
         ctl(&format!("revert app/ --prefix --to={good} {flags}"));
         assert_eq!(
             ctl("get app/ --prefix").trim(),
             format!("app/config\ngood\n{holder}")
         );
     }
+    ctl(&first.replace("app/lock/", "lease revoke "));
+    ctl(&format!(
+        "revert app/ --prefix --to={good} --yes --without-lost-leases"
+    ));
+    assert_eq!(ctl("get app/lock --prefix"), "");
 }

@@ -65,8 +65,6 @@ struct ReviewRequest {
 struct Change {
     before: Option<Pair>,
     after: Option<Pair>,
-    #[serde(default)]
-    lease_gone: bool,
 }
 
 #[derive(Deserialize)]
@@ -147,7 +145,7 @@ fn review_revert(
             present: present.map(|pair| &*pair.value.0),
         };
         let lease = past.or(present).and_then(|pair| pair.lease.parse().ok());
-        let is_claim = !change.lease_gone && difference.is_claim(lease.unwrap_or(0));
+        let is_claim = difference.is_claim(lease.unwrap_or(0));
         let (left, value) = match difference.verdict(&scope) {
             _ if is_claim && !is_named => (Some("Left to the holders of locks"), None),
             Verdict::Revert => (None, None),

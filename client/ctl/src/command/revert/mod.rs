@@ -120,15 +120,17 @@ async fn make_plan(
     is_filtered: bool,
 ) -> Result<Plan, Failure> {
     let spares_claims = !flags.switch("exact")? && !look.range_end.is_empty();
+    let without_lost_leases = flags.switch("without-lost-leases")?;
+    let is_claim = |it: &Change| plan::is_claim(it, without_lost_leases);
     let mut found = compare(flags, client, past, None, look.clone()).await?;
     // A plan that leaves keys out must send the values of the others.
-    if spares_claims && look.keys_only && found.changes.iter().any(plan::is_claim) {
+    if spares_claims && look.keys_only && found.changes.iter().any(is_claim) {
         look.keys_only = false;
         found = compare(flags, client, past, None, look).await?;
     }
     let mut plan = Plan::new(found, is_filtered);
     if spares_claims {
-        plan.spare_claims();
+        plan.spare_claims(without_lost_leases);
     }
     Ok(plan)
 }

@@ -35,9 +35,11 @@ pub(super) fn difference(change: &Change) -> Difference<'_> {
     }
 }
 
-pub(super) fn is_claim(change: &Change) -> bool {
+/// Whether the revert would delete or put the key of a lock.
+pub(super) fn is_claim(change: &Change, without_lost_leases: bool) -> bool {
     let pair = change.before.as_ref().or(change.after.as_ref());
-    !change.lease_gone && pair.is_some_and(|it| difference(change).is_claim(it.lease))
+    (without_lost_leases || !change.lease_gone)
+        && pair.is_some_and(|it| difference(change).is_claim(it.lease))
 }
 
 impl Plan {
@@ -51,8 +53,9 @@ impl Plan {
         }
     }
 
-    pub(super) fn spare_claims(&mut self) {
-        if let count @ 1.. = self.changes.extract_if(.., |it| is_claim(it)).count() {
+    pub(super) fn spare_claims(&mut self, without_lost_leases: bool) {
+        let is_claim = |it: &mut Change| is_claim(it, without_lost_leases);
+        if let count @ 1.. = self.changes.extract_if(.., is_claim).count() {
             self.to_revision = None;
             let counts = [("of locks and elections".to_owned(), count)];
             self.left
