@@ -163,12 +163,13 @@ impl Writer {
     fn append(&mut self, lines: &[u8]) -> bool {
         let mut written = 0;
         while written < lines.len() {
-            if self.follow_path() {
+            let followed = self.follow_path();
+            if matches!(followed, Ok(true)) {
                 // A line that the old file has in part goes whole into the new one.
                 let end = lines[..written].iter().rposition(|byte| *byte == b'\n');
                 written = end.map_or(0, |end| end + 1);
             }
-            match self.file.write(&lines[written..]) {
+            match followed.and_then(|_| self.file.write(&lines[written..])) {
                 Ok(count) => written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -193,10 +194,18 @@ impl Writer {
     }
 
     /// Opens the path anew if the file was rotated or removed. Returns whether it did.
-    fn follow_path(&mut self) -> bool {
+    fn follow_path(&mut self) -> io::Result<bool> {
         let id = |found: io::Result<fs::Metadata>| found.ok().map(|it| (it.dev(), it.ino()));
-        id(fs::metadata(&self.path)) != id(self.file.metadata())
-            && append_to(&self.path).map(|file| self.file = file).is_ok()
+        if id(fs::metadata(&self.path)) == id(self.file.metadata()) {
+            return Ok(false);
+        }
+        match append_to(&self.path) {
+            Ok(file) => self.file = file,
+            // A renamed file keeps its lines, but nobody can read a deleted one.
+            Err(_) if self.file.metadata()?.nlink() > 0 => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        Ok(true)
     }
 }
 
@@ -227,6 +236,23 @@ mod tests {
             AuditLog::open(&path).unwrap().write(b"line");
             assert_eq!(fs::read_to_string(&path).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn lines_wait_for_a_folder_that_was_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let log = AuditLog::open(&path).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+        log.write(b"line");
+        let began = Instant::now();
+        while !log.shared.queue.lock().has_failed {
+            assert!(began.elapsed() < Duration::from_secs(60), "no failure");
+            std::thread::sleep(BATCH_PAUSE);
+        }
+        fs::create_dir(&folder).unwrap();
+        log.close();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "line\n");
     }
 
     #[cfg(target_os = "linux")]
