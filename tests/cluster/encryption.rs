@@ -326,3 +326,21 @@ async fn a_running_member_writes_its_lost_keyring_again() {
     cluster.start_all().unwrap();
     assert_eq!(get(&cluster, 0, "k").await.unwrap(), "v");
 }
+
+#[tokio::test]
+async fn a_running_member_replaces_a_keyring_from_before_a_rotation() {
+    let mut cluster = Cluster::start(Options::new(1).encrypted()).await.unwrap();
+    let keyring = cluster.member(0).unwrap().data.join("member/keyring");
+    let old = fs::read(&keyring).unwrap();
+    ctl(&format!(
+        "encryption rotate {}",
+        cluster.key_file().unwrap().display()
+    ));
+    crate::managed::wait_logged(&cluster, "rotated encryption key").await;
+    put(&cluster, 0, "k", "v").await;
+    fs::write(keyring, old).unwrap();
+    crate::managed::wait_logged(&cluster, "is written again").await;
+    cluster.kill_all().unwrap();
+    cluster.start_all().unwrap();
+    assert_eq!(get(&cluster, 0, "k").await.unwrap(), "v");
+}

@@ -183,12 +183,14 @@ impl Encryption {
     /// Returns whether it is still lost.
     fn keep_keyring(&self, file: &KeyFile, was_lost: bool) -> Result<bool, encryption::Error> {
         let directory = &self.member_directory;
-        let is_lost = !matches!(Keyring::open(directory, Some(file)), Ok(Some(_)));
+        // A copy from before a rotation opens too, but lacks the newer data keys.
+        let stored = Keyring::open(directory, Some(file)).ok().flatten();
+        let is_lost = stored.is_none_or(|it| it.key_id() != self.keyring.key_id());
         // By the second look, the file check has stopped a member whose whole directory is being
         // deleted or replaced.
         if is_lost && was_lost {
             self.keyring.save(directory, self.keyring.is_converted())?;
-            tracing::warn!("member/keyring was missing or damaged, and is written again");
+            tracing::warn!("member/keyring was missing, old or damaged, and is written again");
         }
         Ok(is_lost && !was_lost)
     }
