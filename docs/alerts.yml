@@ -248,13 +248,13 @@ groups:
           summary: "{{ $labels.instance }} cannot use its key file, and would not start again. Put the file back before any restart."
           runbook: docs/runbook.md#quoinkeyfilefailing
 
-      - alert: quoinCredentialFileFailing
-        expr: quoin_credential_file_failing > 0
+      - alert: quoinStartFileFailing
+        expr: quoin_start_file_failing > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot load a file of --{{ $labels.flag }}, and would not start again. Its log names the file."
-          runbook: docs/runbook.md#quoincredentialfilefailing
+          summary: "{{ $labels.instance }} cannot use a file of --{{ $labels.flag }}, and would not start again. Its log names the file."
+          runbook: docs/runbook.md#quoinstartfilefailing
 
       - alert: quoinAuditLinesLost
         expr: increase(quoin_audit_lost_lines_total[15m]) > 0

@@ -148,7 +148,7 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_standby(&self) -> Result<bool, Error> {
-        self.has_document("standby")
+        self.exists(&self.document("standby"))
     }
 
     /// Whether [`Self::has_standby`] was ever true.
@@ -156,7 +156,17 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_had_standby(&self) -> Result<bool, Error> {
-        self.has_document("paired")
+        self.exists(&self.document("paired"))
+    }
+
+    /// Whether [`Self::has_had_standby`] is true of the parent or the source.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn is_of_primary(&self) -> Result<bool, Error> {
+        let parent = self.parent()?.or(self.source()?.map(|it| it.parent));
+        let name = parent.map(|it| format!("{}/paired.json", it.timeline));
+        name.map_or(Ok(false), |name| self.exists(&name))
     }
 
     /// Records that a standby follows the cluster.
@@ -259,12 +269,6 @@ impl Timeline {
 
     fn epoch_document(&self, epoch: EpochId) -> String {
         self.document(&format!("epochs/{}", epoch_text(epoch)))
-    }
-
-    fn has_document(&self, stem: &str) -> Result<bool, Error> {
-        let name = self.document(stem);
-        let found = self.storage().exists(&name);
-        found.map_err(Error::storage("read", &name))
     }
 
     fn document(&self, stem: &str) -> String {

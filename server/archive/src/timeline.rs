@@ -185,7 +185,7 @@ impl Timeline {
             .filter(|it| it.id != self.id))
     }
 
-    fn exists(&self, name: &str) -> Result<bool, Error> {
+    pub(crate) fn exists(&self, name: &str) -> Result<bool, Error> {
         self.storage
             .exists(name)
             .map_err(Error::storage("look for", name))

@@ -132,7 +132,7 @@ pub enum Error {
     NoRoomToLoad(u64),
     #[error(
         "the old source does not know yet that this cluster has opened; if it is gone for good, \
-         remove --follow"
+         remove --follow, but after a promotion run `quoinctl move finish` first"
     )]
     NotReleased(#[source] Box<Self>),
     #[error("cannot store the source's snapshot in the data directory")]

@@ -120,7 +120,6 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
     {
         return Err(Error::DeposedBy(heir.cluster_id));
     }
-    local.moving.hear_standby();
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
     let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
     let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);
@@ -141,6 +140,7 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
             .commit(MoveStep::Announce(Announcement { instance, standby }))
             .await?;
     }
+    local.moving.hear_standby();
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.
     confirm(local).await?;

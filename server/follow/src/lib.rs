@@ -31,6 +31,7 @@ mod session;
 
 mod inbound;
 mod outbound;
+mod redials;
 mod release;
 mod verbs;
 

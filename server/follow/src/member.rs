@@ -30,6 +30,10 @@ pub(crate) struct Local {
     /// On the leader: the last member that asked for the figures without having `--follow`, and
     /// when.
     pub(crate) unconfigured: parking_lot::Mutex<Option<(u64, Instant)>>,
+    /// Written by `redials`.
+    pub(crate) redial_failure: parking_lot::Mutex<Option<String>>,
+    /// On the leader: the last such failure that another member has told it, and when.
+    pub(crate) peer_redial_failure: parking_lot::Mutex<Option<(String, Instant)>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
     /// A stream that a verb has opened for the next session.
@@ -73,6 +77,7 @@ pub(crate) enum Freshness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Concern {
     Split,
+    Overtaken,
     Users,
     Alarm,
     OpenPort,
@@ -104,6 +109,8 @@ impl Local {
             link,
             figures: watch::Sender::default(),
             unconfigured: None.into(),
+            redial_failure: None.into(),
+            peer_redial_failure: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
             next_stream: None.into(),
@@ -162,6 +169,13 @@ impl Local {
             Some((id, asked)) if asked.elapsed() < 3 * TICK => Err(Error::Unconfigured(id)),
             _ => Ok(()),
         }
+    }
+
+    /// Names a member that could not go on with the leader's work.
+    pub(crate) fn redial_problem(&self) -> Option<String> {
+        let told = self.peer_redial_failure.lock().clone();
+        let told = told.filter(|(_, at)| at.elapsed() < 3 * TICK);
+        self.redial_failure.lock().clone().or(told.map(|it| it.0))
     }
 
     pub(crate) fn check_releases(&self) -> Result<()> {

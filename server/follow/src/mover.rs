@@ -68,6 +68,9 @@ struct Question {
     /// The cut in `request` is to be followed by reverse replication.
     #[prost(bool, tag = "7")]
     replicates_back: bool,
+    /// Why the member that asks cannot connect to the source anew.
+    #[prost(string, optional, tag = "8")]
+    redial_failure: Option<String>,
 }
 
 #[derive(Message)]
@@ -141,6 +144,7 @@ impl Mover {
                 lead::run(&self.local, &self.shared.work),
                 self.copy_figures(),
                 self.log_phases(),
+                Box::pin(crate::redials::run(&self.local)),
                 vigil::watch_users(&self.local),
                 vigil::watch_connection(&self.local)
             );
@@ -320,6 +324,9 @@ impl Mover {
         if question.member_id != 0 {
             self.compare_access(&question).await;
         }
+        if let Some(text) = question.redial_failure {
+            *self.local.peer_redial_failure.lock() = Some((text, Instant::now()));
+        }
         if let Some(standby) = question.standby {
             answer.announced = Some(feed::hear(&self.local, standby).await?);
         }
@@ -416,6 +423,7 @@ impl Mover {
                 member_id: local.member_id,
                 has_source: local.link.is_some(),
                 reaches_source: std::mem::take(&mut reaches_source),
+                redial_failure: local.redial_failure.lock().clone(),
                 ..Question::default()
             };
             if local.term().is_none()

@@ -121,7 +121,10 @@ async fn may_be_open(local: &Local) -> Result<bool> {
     let link = local.link()?;
     match link.source_or_successor().await {
         Ok(cluster) => takes_writes(local, &cluster).await,
-        Err(_) => Ok(is_failover(local) && link.is_answered().await),
+        Err(_) => {
+            local.set_concern(Concern::Overtaken, None);
+            Ok(is_failover(local) && link.is_answered().await)
+        }
     }
 }
 
@@ -129,6 +132,7 @@ async fn may_be_open(local: &Local) -> Result<bool> {
 async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let status: MoveStatusResponse = cluster.call(path::MOVE_STATUS, &()).await?;
+    report_later_revisions(local, &status);
     let (followed, mark) = (status.source_cluster_id, local.mark());
     let follows_us = [0, local.cluster_id].contains(&followed)
         || mark.standbys.iter().any(|it| it.cluster_id == followed);
@@ -139,7 +143,19 @@ async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
     })
 }
 
-fn is_drill(local: &Local) -> bool {
+/// A source that an operator has restored after the promotion has skipped this cluster's revisions.
+/// A watch that its client resumes here waits for a future revision, without an error.
+fn report_later_revisions(local: &Local, source: &MoveStatusResponse) {
+    let is_ahead = source.phase() == MovePhase::Deposed && source.revision > local.revision();
+    let text = format!(
+        "the deposed source had reached revision {}, so its clients' watches miss writes here; \
+         restart those clients, save its snapshot, and stop it",
+        source.revision
+    );
+    local.set_concern(Concern::Overtaken, is_ahead.then_some(text));
+}
+
+pub(crate) fn is_drill(local: &Local) -> bool {
     local.mark().is_promoted && Note::Drill.is_set(local)
 }
 
@@ -162,7 +178,7 @@ fn follows_undeposed(local: &Local) -> bool {
     endpoints.any(|endpoint| noted.split(',').any(|it| it == endpoint))
 }
 
-fn is_settled(local: &Local) -> bool {
+pub(crate) fn is_settled(local: &Local) -> bool {
     Note::Undeposed.read(local) == SETTLED
 }
 

@@ -76,10 +76,12 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     };
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
     let stale = (*local.users.borrow() == Freshness::Stale).then_some(&stale);
+    let redial = local.redial_problem();
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
         .into_iter()
         .chain(stale)
+        .chain(&redial)
         .chain(figures.concerns.values());
     let others = others.filter(|it| !figures.problem.contains(it.as_str()));
     let all = others.chain([&figures.problem]).filter(|it| !it.is_empty());
@@ -166,6 +168,14 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (Open, SourceKind::Etcd) if has_source => {
             "stop etcd, and remove --follow at the members' next restart"
+        }
+        (Open, SourceKind::Quoin) if release::is_drill(local) => {
+            "this cluster was promoted without --follow, as in a drill, and lacks the source's \
+             writes since; point the clients at it only if the source and its archive are lost"
+        }
+        (Open, SourceKind::Quoin) if mark.is_promoted && release::is_settled(local) => {
+            "point the clients at this cluster; the old source can follow it from empty data \
+             directories"
         }
         (Open, SourceKind::Quoin) if mark.is_promoted => {
             "point the clients at this cluster; the old source can follow it from empty data \

@@ -50,7 +50,6 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>
     // A member that cannot start must not replace another, or count as a founder.
     Encryption::load(config)?;
     super::archive::target(config, None)?;
-    super::follow::source(config)?;
     if removed.is_some() {
         directory.set_aside_log().map_err(failed)?;
     }

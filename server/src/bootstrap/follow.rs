@@ -8,7 +8,7 @@ use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_follow::{Mover, Source};
 use quoin_proto::quoinapipb::MoveStatusResponse;
 
-use super::start_error::StartError;
+use super::tls::Tls;
 use crate::peer::SourceDialer;
 
 /// The folder for downloads, in the member's directory.
@@ -58,17 +58,15 @@ const FAMILIES: [Family; 6] = [
 ];
 
 /// `None` without `--follow`. Sends no request.
-pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError> {
-    let Some(follow) = &config.extended().follow else {
-        return Ok(None);
-    };
-    Ok(Some(Source {
+pub(super) fn source(config: &ServerConfig, tls: &Tls) -> Option<Source> {
+    let follow = config.extended().follow.as_ref()?;
+    Some(Source {
         endpoints: follow
             .endpoints
             .iter()
             .map(|url| url.as_str().to_owned())
             .collect(),
-        dial: Arc::new(SourceDialer::new(follow).map_err(StartError::Follow)?),
+        dial: Arc::new(SourceDialer::new(follow, tls.follow.as_ref()?)),
         login: follow.login.clone(),
         scratch: config.member_directory().join(SCRATCH),
         key_file: config.encryption_key_file.clone(),
@@ -77,7 +75,7 @@ pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError
         backlog_revisions_max: BACKLOG_REVISIONS_MAX,
         request_bytes_max: config.max_request_bytes,
         admits_more: follow.identity.is_some() && admits_anybody(config),
-    }))
+    })
 }
 
 /// Whether a client on another host is served without a certificate.

@@ -13,7 +13,6 @@ mod archive;
 mod backend_upkeep;
 mod budget_metrics;
 mod core;
-mod credential_files;
 mod data;
 mod discovery;
 mod encryption;
@@ -39,6 +38,7 @@ mod self_repair;
 mod server;
 mod simulated;
 mod start_error;
+mod start_files;
 mod stores;
 mod tls;
 #[cfg(test)]

@@ -70,7 +70,16 @@ async fn failure(context: &Context, peer: &Member) -> Option<(u64, String)> {
     let limit = TIMEOUT_MIN.max(link.round_trip? * ROUND_TRIPS_MAX);
     let (transport, mut failure) = (context.peers.upgrade()?, None);
     for url in &peer.peer_urls {
-        let error = ask_roster(&*transport, url, limit).await.err()?;
+        let error = match ask_roster(&*transport, url, limit).await {
+            Ok(it) if (it.cluster_id, it.member_id) == (context.cluster_id, peer.id) => {
+                return None;
+            }
+            Ok(it) => format!(
+                "member {:x} of cluster {:x} answers there",
+                it.member_id, it.cluster_id
+            ),
+            Err(error) => error.to_string(),
+        };
         failure = Some((peer.id, format!("{url}: {error}")));
     }
     failure

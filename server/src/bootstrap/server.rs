@@ -169,7 +169,7 @@ pub fn start_embedded(
             );
         }
         super::watchdog::spawn(&config, &server.context).map_err(StartError::Thread)?;
-        super::credential_files::spawn_checks(&config, &server.context);
+        super::start_files::spawn_checks(&config, &server.context);
         server.root_password = root_password;
         voters::spawn_list_check(&config, &server.context, &server.context.tasks);
         server.anchors.extend(anchors);
@@ -197,7 +197,7 @@ async fn open_and_start(
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
     let target = super::archive::target(&config, encryption.as_ref())?;
-    let source = super::follow::source(&config)?;
+    let source = super::follow::source(&config, &tls);
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     stores::create_directories(&config)?;
     let directories = [config.member_directory(), config.wal_directory.clone()];

@@ -11,6 +11,7 @@ use quoin_raft::storage::create_directory;
 use quoin_tls::{Acceptor, Connector, Credentials, Expiry};
 
 use super::start_error::StartError;
+use crate::peer::SourceDialer;
 
 const DAY_SECONDS: i64 = 86_400;
 /// A certificate with fewer days left gets a warning each day.
@@ -28,10 +29,12 @@ pub(super) struct Tls {
     client: Option<Credentials>,
     /// Present even without a certificate: a plain-text member may dial `https` peers.
     peer: Credentials,
+    /// `None` without `--follow`.
+    pub(super) follow: Option<Credentials>,
 }
 
 impl Tls {
-    /// Reads every file that the listeners and the peer transport need.
+    /// Reads every file that the listeners, the peer transport and `--follow` need.
     pub(super) fn load(config: &ServerConfig) -> Result<Self, StartError> {
         let peer = credentials(config, "peer", &config.tls.peer, &config.listen_peer_urls)?;
         let client_urls = [
@@ -42,9 +45,15 @@ impl Tls {
         .concat();
         let load_client = || credentials(config, "client", &config.tls.client, &client_urls);
         let client = client_urls.iter().any(Url::is_tls).then(load_client);
+        let follow = config
+            .extended()
+            .follow
+            .as_ref()
+            .map(SourceDialer::credentials);
         Ok(Self {
             client: client.transpose()?,
             peer,
+            follow: follow.transpose().map_err(StartError::Follow)?,
         })
     }
 
@@ -63,7 +72,8 @@ impl Tls {
     /// revocation lists without waiting for a handshake.
     pub(super) fn watch_expiry(&self, metrics: &Metrics, tasks: &TaskSet) {
         let client = self.client.iter().map(|client| ("client", client));
-        for (side, credentials) in client.chain([("peer", &self.peer)]) {
+        let follow = self.follow.iter().map(|follow| ("follow", follow));
+        for (side, credentials) in client.chain([("peer", &self.peer)]).chain(follow) {
             let expiries = credentials.expiries();
             for Expiry { kind, .. } in &expiries {
                 let (credentials, kind) = (credentials.clone(), *kind);

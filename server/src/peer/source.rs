@@ -42,20 +42,23 @@ struct Connection(Channel);
 struct ConnectOnce(Option<GrpcConnector>);
 
 impl SourceDialer {
-    pub(crate) fn new(config: &FollowConfig) -> Result<Self, LoadError> {
-        let credentials = Credentials::load(Settings {
+    pub(crate) fn credentials(config: &FollowConfig) -> Result<Credentials, LoadError> {
+        Credentials::load(Settings {
             identity: config
                 .identity
                 .clone()
                 .map(|(certificate, key)| Identity::new(certificate, key)),
             trusted_ca: config.trusted_ca.clone().map(Into::into),
             ..Settings::default()
-        })?;
-        Ok(Self {
+        })
+    }
+
+    pub(crate) fn new(config: &FollowConfig, credentials: &Credentials) -> Self {
+        Self {
             urls: config.endpoints.clone(),
             grpc: credentials.connector(&["h2"]),
             http: credentials.connector(&["http/1.1"]),
-        })
+        }
     }
 
     /// The connector for an endpoint, and its authority.

@@ -22,7 +22,7 @@ pub(super) async fn a_jwt_secret_is_lost(observer: &Observer) {
     );
     let cluster = Cluster::start(Options::new(1).flags([flag])).await.unwrap();
     let member = observer.of(&cluster, 0);
-    member.is("quoin_credential_file_failing", 0.0).await;
+    member.is("quoin_start_file_failing", 0.0).await;
     drop(file);
-    member.is("quoin_credential_file_failing", 1.0).await;
+    member.is("quoin_start_file_failing", 1.0).await;
 }

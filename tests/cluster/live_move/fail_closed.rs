@@ -25,6 +25,7 @@ async fn calls_are_refused_while_etcds_users_cannot_be_copied() {
     let ended = watch.next().await.unwrap_err();
     assert!(ended.message().contains("users is too old"), "{ended}");
     assert!(refusal(&quoin).await.contains("too old"));
+    eventually(&quoin, "status --command-timeout=2s", "users is too old").await;
     let read = RangeRequest {
         key: "kept".into(),
         serializable: true,

@@ -15,6 +15,7 @@ use quoin_tests::{moving, wait};
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
 };
+use crate::client_tls::{command, finish};
 use crate::managed::{lose_disk, wait_logged};
 use crate::support::{get, put, put_request};
 
@@ -184,6 +185,10 @@ async fn restore_and_promote(is_restored_first: bool) {
     let deposed = moving::wait_phase(&source, MovePhase::Deposed);
     deposed.await.unwrap();
     assert!(refusal(&source).await.contains("taken over"));
+    if !is_restored_first {
+        problem(&standby, "watches miss writes here").await;
+        source.kill_all().unwrap();
+    }
     let calm = moving::wait_status(&standby, "no problem", |it| it.problem.is_empty());
     calm.await.unwrap();
 }
@@ -280,6 +285,28 @@ async fn a_promotion_skips_the_revisions_of_a_restored_source_that_is_lost_again
 }
 
 #[tokio::test]
+async fn a_primary_that_is_lost_twice_still_passes_its_standbys_revisions() {
+    let (archive, work) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (mut source, _standby, url) = pair_with_archive(archive.path()).await;
+    let line = format!(
+        "snapshot restore {url} --data-dir={}/data --bump-revision=1000000000 --mark-compacted",
+        work.path().display()
+    );
+    let (_, _, warning) = finish(&mut command(&line), "");
+    assert!(warning.contains("--bump-revision=3000000000"), "{warning}");
+    for skipped in [3_000_000_000, 6_000_000_000] {
+        lose_disk(&mut source, 0);
+        restore_despite(&mut source, archive.path(), "had a standby").await;
+        assert!(put(&source, 0, "k", "v").await > skipped);
+        let process = source.process(0).unwrap();
+        process
+            .wait_output("a restore will wait", wait::DEADLINE)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
 async fn the_restore_of_a_standby_skips_a_promotion_that_its_archive_has_missed() {
     let archive = tempfile::tempdir().unwrap();
     let (mut source, mut standby) = pair(Options::new(1), 1).await;
@@ -314,10 +341,11 @@ pub(super) async fn pair_with_archive(archive: &Path) -> (Cluster, Cluster, Stri
 }
 
 /// Starts the empty `cluster`, which must wait for `reason`, and deletes the objects that it names.
-pub(crate) async fn restore_despite(cluster: &mut Cluster, archive: &Path, reason: &str) {
+pub(super) async fn restore_despite(cluster: &mut Cluster, archive: &Path, reason: &str) {
     cluster.start_all().unwrap();
-    wait_logged(cluster, reason).await;
-    let output = cluster.process(0).unwrap().output();
+    let process = cluster.process(0).unwrap();
+    process.wait_output(reason, wait::DEADLINE).await.unwrap();
+    let output = process.output();
     let (_, named) = output.rsplit_once("deleting the object ").unwrap();
     for name in named.split('"').next().unwrap().split(" and ") {
         fs::remove_file(archive.join(name)).unwrap();

@@ -4,9 +4,9 @@ use std::{fs, process::Command};
 
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving;
+use quoin_tests::{certificates::Authority, http, moving};
 
-use super::promotion::{pair_with_archive, wait_object};
+use super::promotion::{pair_with_archive, restore_despite, wait_object};
 use super::support::{
     assert_same, ctl, eventually, fill, force, pair, problem, restart, wait_serving,
 };
@@ -124,6 +124,7 @@ async fn a_drill_does_not_depose_production_when_it_gets_its_flag_back() {
     let (a, mut b) = pair(Options::new(1), 1).await;
     restart(&mut b, &["--follow=", "--follow-user="]).await;
     force(&b, Verb::Promote).await;
+    eventually(&b, "move status", "as in a drill").await;
     restart(&mut b, &[]).await;
     problem(&b, "takes writes too").await;
     put(&a, 0, "k", "v").await;
@@ -275,4 +276,69 @@ async fn finishing_a_migration_does_not_hide_an_etcd_without_a_fence() {
     problem(&quoin, "is not fenced").await;
     let told = ctl(&quoin, "move finish --yes").unwrap();
     assert!(told.contains("is not fenced"), "{told}");
+}
+
+#[tokio::test]
+async fn a_member_that_could_not_follow_after_an_election_is_named() {
+    let (a, mut b) = pair(Options::new(1), 3).await;
+    let (member, folder) = (
+        (b.wait_leader().await.unwrap() + 1) % 3,
+        tempfile::tempdir().unwrap(),
+    );
+    b.terminate(member).await.unwrap();
+    let flag = follow(&a).replace("http:", "https:");
+    let authority = Authority::new(folder.path(), "source").unwrap();
+    let trust = format!("--follow-cacert={}", authority.certificate.display());
+    b.set_flags(member, &[&flag, &trust]).unwrap();
+    b.start_member(member).unwrap();
+    problem(&b, "cannot make a new connection").await;
+    let port = b.member(member).unwrap().client_port;
+    let (_, metrics) = http::get(port, "/metrics").await.unwrap();
+    assert!(metrics.contains(r#"expiry_days{kind="trusted-ca",side="follow"}"#));
+}
+
+#[tokio::test]
+async fn a_promoted_standby_on_an_old_volume_does_not_reuse_its_revisions() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    let flag = format!("--archive=file://{}", archive.path().display());
+    restart(&mut b, &[&flag, "--archive-interval=200ms"]).await;
+    wait_archived(&b, put(&a, 0, "k", "v").await).await;
+    copy_volume(&mut b).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    let first = put(&b, 0, "k", "first").await;
+    wait_archived(&b, first).await;
+    return_on_copy(&mut b);
+    eventually(&b, "move promote", "restore that instead").await;
+    force(&b, Verb::Promote).await;
+    assert!(put(&b, 0, "k", "second").await > first + 1_000_000);
+}
+
+#[tokio::test]
+async fn a_primary_that_has_diverged_and_was_restored_since_is_deposed() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut a, b, url) = pair_with_archive(archive.path()).await;
+    copy_volume(&mut a).await;
+    wait_archived(&a, put(&a, 0, "k", "v").await).await;
+    assert_same(&a, &b).await;
+    return_on_copy(&mut a);
+    problem(&b, "another history").await;
+    let process = a.process(0).unwrap();
+    process
+        .wait_output("a restore will wait", moving::DEADLINE)
+        .await
+        .unwrap();
+    let folders = fs::read_dir(archive.path())
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let fork = folders.filter(|it| it.is_dir()).max().unwrap();
+    let fork = fork.file_name().unwrap().display().to_string();
+    ctl(&a, &format!("archive take-over {url} --timeline={fork}")).unwrap();
+    wait_logged(&b, &fork).await;
+    lose_disk(&mut a, 0);
+    restore_despite(&mut a, archive.path(), "had a standby").await;
+    eventually(&b, "move promote", "a promotion deposes it").await;
+    force(&b, Verb::Promote).await;
+    moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
 }

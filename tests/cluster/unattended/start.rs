@@ -53,15 +53,19 @@ async fn no_client_is_served_before_authentication_is_on_and_root_keeps_its_pass
 }
 
 #[tokio::test]
-async fn a_deleted_password_file_is_reported_before_the_next_start() {
+async fn a_deleted_password_file_and_log_folder_are_reported_before_the_next_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let audit = format!("--audit-log={}/audit", folder.path().display());
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), "secret").unwrap();
     let flag = format!("--root-password-file={}", file.path().display());
-    let mut cluster = Cluster::prepare(Options::new(1).flags([flag])).unwrap();
+    let mut cluster = Cluster::prepare(Options::new(1).flags([flag, audit])).unwrap();
     cluster.start_all().unwrap();
     crate::managed::wait_logged(&cluster, "ready to serve client requests").await;
-    drop(file);
-    crate::managed::wait_logged(&cluster, "cannot load a credential").await;
+    drop((file, folder));
+    for flag in ["root-password-file", "audit-log"] {
+        crate::managed::wait_logged(&cluster, &format!(r#""flag":"{flag}""#)).await;
+    }
     assert!(ctl(&cluster, "--user=root:secret get k").is_ok());
     assert!(ctl(&cluster, "--user=root:secret status").is_err());
 }

@@ -48,7 +48,7 @@ pub(super) struct Checked {
 pub(super) struct Retention(pub(super) u64);
 
 impl Note for Standing {
-    const SLOT: u64 = 0;
+    const SLOT: u64 = archive_note::STANDING_SLOT;
 }
 
 impl Note for Checked {

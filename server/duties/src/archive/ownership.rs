@@ -9,9 +9,8 @@ use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::standby_record::StandbyRecord;
 use super::{error::Error, notes::Standing, source, standby, worker::Worker};
 
 /// The leader looks at the owner and the other timelines after this many intervals.
@@ -72,7 +71,6 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         member, archive, ..
     } = worker;
     let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
-    let standbys = Arc::new(Mutex::new(StandbyRecord::new(Instant::now())));
     loop {
         worker.settled_chain().await;
         let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
@@ -92,8 +90,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                     standing = Standing::Shared;
                 }
             }
-            member.publish(timeline.id(), &standing).await?;
-            standby::note_standbys(worker, timeline, &standbys).await
+            member.publish(timeline.id(), &standing).await
         };
         if let Err(error) = looked.await {
             let error = archive.count_failure(&error);

@@ -6,14 +6,12 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use quoin_archive::{Followed, Parent, Timeline};
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
-use tokio::time::Instant;
 
-use super::{error::Error, ownership, standby_record::StandbyRecord, worker::Worker};
+use super::{error::Error, ownership, worker::Worker};
 
 /// Comes before each upload, because the cluster may be lost right after it.
 pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
@@ -59,28 +57,6 @@ pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<()
         Ok(())
     };
     worker.run(note).await
-}
-
-/// Brings the [`StandbyRecord`] up to date.
-pub(super) async fn note_standbys(
-    worker: &Worker,
-    timeline: &Timeline,
-    record: &Arc<Mutex<StandbyRecord>>,
-) -> Result<(), Error> {
-    let (moving, now) = (&worker.member.moving, Instant::now());
-    if moving.mark().standbys.is_empty() {
-        return Ok(());
-    }
-    let is_heard = moving.take_standby_heard();
-    let (timeline, record) = (timeline.clone(), Arc::clone(record));
-    let update = move |_| {
-        let mut record = record.lock();
-        if is_heard {
-            record.hear(now);
-        }
-        Ok(record.update(&timeline, now)?)
-    };
-    worker.run(update).await
 }
 
 /// The timeline which records that this cluster had left its writes to a standby, if it takes them

@@ -6,37 +6,85 @@
 use std::time::Duration;
 
 use quoin_archive::{Error, Timeline};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+
+use super::{notes::Standing, ownership, worker::Worker};
 
 /// Twelve of a standby's announcements. After that the archive is the newer copy, and a dismantled
 /// standby must not hold up restores for ever.
 const SILENCE_MAX: Duration = Duration::from_secs(3600);
 
 /// What one leader has heard of its standbys. A later leader counts the silence anew.
-#[derive(Debug)]
-pub(super) struct StandbyRecord {
+#[derive(Clone, Copy, Debug)]
+struct StandbyRecord {
     heard_at: Instant,
     is_write_due: bool,
+    is_inherited: Option<bool>,
+}
+
+/// Runs until dropped.
+pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
+    let (member, mut record) = (&worker.member, StandbyRecord::new(Instant::now()));
+    // The first look at the owner records the timeline's source.
+    let has_looked = || member.note::<Standing>(timeline.id()) != Standing::Unknown;
+    member.applied.wait_until(has_looked).await;
+    loop {
+        worker.settled_chain().await;
+        let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());
+        let update = move |_| {
+            // A promoted standby's source is its own primary.
+            if !mark.standbys.is_empty() || !mark.was_standby() && record.is_inherited(&timeline)? {
+                record.update(&timeline, now)?;
+            }
+            Ok(record)
+        };
+        match worker.run(update).await {
+            Ok(updated) => record = updated,
+            Err(error) => {
+                let error = worker.archive.count_failure(&error);
+                tracing::warn!(
+                    error,
+                    "cannot record the standby in the archive; it is retried"
+                );
+            }
+        }
+        let heard = timeout(ownership::period(worker), member.moving.standby_heard());
+        if heard.await.is_ok() {
+            record.hear(Instant::now());
+        }
+    }
 }
 
 impl StandbyRecord {
-    pub(super) fn new(now: Instant) -> Self {
+    fn new(now: Instant) -> Self {
         Self {
             heard_at: now,
             is_write_due: false,
+            is_inherited: None,
         }
     }
 
-    pub(super) fn hear(&mut self, now: Instant) {
+    fn hear(&mut self, now: Instant) {
         (self.heard_at, self.is_write_due) = (now, true);
     }
 
+    /// Whether the cluster was restored from one with a standby. That standby cannot follow this
+    /// cluster, but an operator can still promote it. Blocks.
+    fn is_inherited(&mut self, timeline: &Timeline) -> Result<bool, Error> {
+        if self.is_inherited.is_none() {
+            self.is_inherited = Some(timeline.has_had_standby()? || timeline.is_of_primary()?);
+        }
+        Ok(self.is_inherited == Some(true))
+    }
+
     /// For a cluster that has had a standby. Blocks.
-    pub(super) fn update(&mut self, timeline: &Timeline, now: Instant) -> Result<(), Error> {
+    fn update(&mut self, timeline: &Timeline, now: Instant) -> Result<(), Error> {
         let is_recorded = timeline.has_standby()?;
         if !timeline.has_had_standby()? || self.is_write_due && !is_recorded {
             timeline.write_standby()?;
-            tracing::info!("this cluster has a standby, so a restore will wait for an operator");
+            tracing::info!(
+                "this cluster has or had a standby, so a restore will wait for an operator"
+            );
         } else if is_recorded && now.duration_since(self.heard_at) > SILENCE_MAX {
             timeline.delete_standby()?;
             tracing::warn!("no standby has called for an hour, so a restore will no longer wait");

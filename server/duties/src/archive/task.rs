@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker::Worker};
-use super::{bases, check, expiry, ownership, reach};
+use super::{bases, check, expiry, ownership, reach, standby_record};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
 pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
@@ -53,6 +53,7 @@ async fn upkeep(worker: &Worker) {
             tokio::join!(
                 bases::run(worker),
                 ownership::run(worker, timeline),
+                standby_record::run(worker, timeline),
                 check::run(worker, timeline),
                 expiry::run(worker, timeline),
             )

@@ -64,11 +64,10 @@ pub(crate) async fn run(
         None => session.link()?.connect(Prefer::Follower).await?,
     };
     let id = greet(session, &source).await?;
-    while session.mark().is_halted {
-        if source.is_etcd() {
-            lift_abandoned_fences(session).await?;
-        }
-        sleep(TICK).await;
+    tokio::select! {
+        biased;
+        waited = Box::pin(wait_while_halted(session, &source)) => waited?,
+        never = repeat_announcement(session, &source), if !source.is_etcd() => match never {},
     }
     let is_proven = !source.is_etcd() && Box::pin(ancestry::check(session, &source)).await?;
     if session.wasted_downloads.lock().is_zero() {
@@ -101,6 +100,30 @@ pub(crate) async fn run(
         biased;
         failed = following.pump(spool) => failed,
         failed = checks => failed,
+    }
+}
+
+/// An operator can still promote a cluster that has stopped following, so it watches its source.
+async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()> {
+    while session.mark().is_halted {
+        match source.is_etcd() {
+            true => drop(lift_abandoned_fences(session).await?),
+            false => ancestry::note_fork(session, source).await?,
+        }
+        sleep(TICK).await;
+    }
+    Ok(())
+}
+
+/// Shows the source's leader that this standby lives: another member may serve the stream.
+async fn repeat_announcement(session: &Session, source: &Connection) -> Infallible {
+    loop {
+        sleep(ANNOUNCEMENT_PAUSE).await;
+        // An announcement during a cut raises the fence, which is the cut's own step.
+        if session.phase() == MovePhase::Following {
+            // The session's other calls report a source that fails.
+            let _ = session.announce(source).await;
+        }
     }
 }
 
@@ -222,7 +245,7 @@ impl Following {
                 biased;
                 failed = self.probe() => failed,
                 failed = ancestry::audit(session, source, is_proven) => failed,
-                never = self.repeat_announcement() => Ok(never),
+                never = repeat_announcement(session, source) => Ok(never),
             };
         };
         let link = session.link()?;
@@ -232,18 +255,6 @@ impl Following {
             never = self.poll(polls) => Ok(never),
             never = self.poll_users() => Ok(never),
             () = link.stalls(source) => Err(Error::Stalled(source.endpoint.clone())),
-        }
-    }
-
-    /// Shows the source's leader that this standby lives: another member may serve the stream.
-    async fn repeat_announcement(&self) -> Infallible {
-        loop {
-            sleep(ANNOUNCEMENT_PAUSE).await;
-            // An announcement during a cut raises the fence, which is the cut's own step.
-            if self.session.phase() == MovePhase::Following {
-                // `probe` reports a source that fails.
-                let _ = self.session.announce(&self.source).await;
-            }
         }
     }
 

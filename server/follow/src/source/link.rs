@@ -245,6 +245,12 @@ impl Link {
             .await
     }
 
+    /// The failure of a new connection to each member, unless one succeeds.
+    pub(crate) async fn redial(&self) -> Vec<Error> {
+        let dialled: BTreeMap<_, _> = self.dial_all().collect().await;
+        Option::from_iter(dialled.into_values().map(Result::err)).unwrap_or_default()
+    }
+
     fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, (usize, Result<Connection>)>> {
         (0..self.source.endpoints.len())
             .map(|position| self.dial_at(position))

@@ -267,7 +267,7 @@ impl Verb {
         }
         self.note(
             Kind::Ok,
-            "this cluster follows the source, and has no fence there",
+            "this cluster follows the source, and has no fence of its own there",
         );
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
+use quoin_state::cluster::{ArchiveMark, archive_note};
 use quoin_state::moving::MoveStep;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -52,7 +53,9 @@ impl Verb {
         for obstacle in local.own_obstacles() {
             self.note(Kind::Warning, obstacle);
         }
+        let has_forked = self.note_fork();
         let bump = match self.request.bump_revision {
+            0 if has_forked => 2 * BUMP_REVISION,
             0 => BUMP_REVISION,
             given => given,
         };
@@ -95,6 +98,19 @@ impl Verb {
             );
         }
         Ok(())
+    }
+
+    /// Whether this standby runs on older volumes, which know nothing of an earlier promotion.
+    fn note_fork(&mut self) -> bool {
+        let local = &self.local;
+        let timeline = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
+        let has_forked = archive_note::has_forked(&local.cluster, &timeline);
+        if has_forked {
+            let text = "this cluster's archive has a history that its volumes lack; if `quoinctl \
+                        archive list` shows an earlier promotion, restore that instead";
+            self.note(Kind::Obstacle, text);
+        }
+        has_forked
     }
 
     async fn is_source_answering(&self) -> bool {

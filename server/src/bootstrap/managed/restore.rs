@@ -84,28 +84,24 @@ fn check_other_side(
     let has_standby = is_own && history.newest.has_standby;
     let standby = has_standby.then(|| format!("{}/standby.json", history.newest.id()));
     let objects = Vec::from_iter(superseded.iter().cloned().chain(standby)).join(" and ");
-    match (config.extended().follow.is_some(), !superseded.is_empty()) {
-        (false, false) if !has_standby => Ok(()),
-        (false, false) => Err(format!(
-            "{url}: this cluster had a standby, which may have later writes or be promoted; see \
-             `quoinctl move status` there. If it has reached revision {end}, promote it, and \
-             follow it with --follow and no --archive. If it is lost too and its archive is newer, \
-             give that as --restore-from, with a new --archive. Only if it is behind or gone for \
-             good, restore this archive by deleting the object {objects}"
-        )),
-        (true, _) => Err(format!(
-            "{url} has a history, and it is unknown whether the followed cluster is newer; compare \
-             its revision with the archive's {end}. If it is behind or gone for good, remove \
-             --follow to restore the archive. Otherwise keep its data: promote it if it is a \
-             standby, and give another --archive to follow again"
-        )),
-        (false, true) => Err(format!(
-            "{url}: this cluster had left its writes to a standby; follow that one with --follow \
-             and no --archive. If it is lost too, restore only one of the two: for this one, give \
-             a new --archive, and the other's as --restore-from. Only if it has none beyond \
-             revision {end}, give up its writes by deleting the object {objects}"
-        )),
-    }
+    let deletion = format!("deleting the object {objects}");
+    let (reason, consent) = if config.extended().follow.is_some() {
+        let reason = "it is unknown whether the followed cluster is newer";
+        (reason, "removing --follow")
+    } else if !superseded.is_empty() {
+        ("this cluster had left its writes to a standby", &*deletion)
+    } else if has_standby {
+        let reason = "this cluster had a standby, which may have later writes or be promoted";
+        (reason, &*deletion)
+    } else {
+        return Ok(());
+    };
+    // Revisions alone do not decide: a drill and a deposed primary can have the highest.
+    Err(format!(
+        "{url} ends at revision {end}, but {reason}. Look at the other cluster, and choose by the \
+         table in docs/standby.md#when-a-restore-waits. Only if that says to restore this archive, \
+         allow it by {consent}"
+    ))
 }
 
 /// What the founder is to restore, once its peers do not contradict it.

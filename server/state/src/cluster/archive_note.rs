@@ -9,6 +9,8 @@ use super::Cluster;
 
 const FIRST_ID: u64 = u64::from_be_bytes(*b"archiv\0\0");
 
+/// The slot of the cluster's relation to the archive's owner.
+pub const STANDING_SLOT: u64 = 0;
 /// The slot of the cluster's timeline before the present one.
 pub const PARENT_SLOT: u64 = 4;
 
@@ -16,6 +18,12 @@ pub const PARENT_SLOT: u64 = 4;
 pub fn read(cluster: &Cluster, slot: u64, timeline: &str) -> Option<String> {
     let stored = cluster.published_name(FIRST_ID + slot)?;
     stored.strip_prefix(timeline).map(str::to_owned)
+}
+
+/// Whether the cluster has left an earlier timeline for `timeline`, and no longer owns the archive.
+pub fn has_forked(cluster: &Cluster, timeline: &str) -> bool {
+    let has = |slot, text| read(cluster, slot, timeline).is_some_and(|it| it.contains(text));
+    has(PARENT_SLOT, "{") && has(STANDING_SLOT, "guest")
 }
 
 /// The command that puts `json` into `slot`.

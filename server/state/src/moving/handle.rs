@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::mark::MoveMark;
 
@@ -23,7 +23,7 @@ struct Shared {
     refuses_writes: AtomicBool,
     may_refuse_writes: AtomicBool,
     /// Local to the leader, because a repeated announcement is not committed.
-    is_standby_heard: AtomicBool,
+    standby_heard: Notify,
 }
 
 impl Moving {
@@ -46,12 +46,12 @@ impl Moving {
 
     /// Notes that a standby has announced itself to this member.
     pub fn hear_standby(&self) {
-        self.shared.is_standby_heard.store(true, Ordering::Release);
+        self.shared.standby_heard.notify_one();
     }
 
-    /// Whether one has done so since the last call.
-    pub fn take_standby_heard(&self) -> bool {
-        self.shared.is_standby_heard.swap(false, Ordering::AcqRel)
+    /// Waits until one has done so since the last call. For one task; cancel safe.
+    pub async fn standby_heard(&self) {
+        self.shared.standby_heard.notified().await;
     }
 
     /// Waits for a mark that meets `condition`. Cancel safe.

@@ -7,7 +7,9 @@ use quoin_offline::{Founder, NewDirectory};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure, new_member};
 use crate::flags::Flags;
-use crate::past::archive::point::{Point, highest_revision, position_text};
+use crate::past::archive::point::{
+    Point, highest_possible_revision, highest_revision, position_text,
+};
 use crate::past::archive::source::Source;
 use crate::past::moment;
 use crate::progress::Progress;
@@ -51,6 +53,13 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
                  timelines reach {last}. If clients cache what they read, restore all members with \
                  --bump-revision={} --mark-compacted. Ignore this if only the cluster that this \
                  member joins has come that far.",
+                point.bump(&catalogs)
+            ));
+        } else if revision <= highest_possible_revision(&catalogs) {
+            crate::complain(&format!(
+                "Warning: the new cluster starts at revision {revision}, which a promoted standby \
+                 may have used. If one was promoted, watchers will skip writes, unless you \
+                 restore all members with --bump-revision={} --mark-compacted.",
                 point.bump(&catalogs)
             ));
         }

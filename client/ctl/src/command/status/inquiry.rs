@@ -278,7 +278,9 @@ async fn read(client: &Client, metrics: &Metrics) -> Result<(), Error> {
             | Err((Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby), _)) => {
                 return Ok(());
             }
-            Err((Some(ServerErrorKind::Moving), _)) => {}
+            // A follower of etcd is meant to serve etcd's clients.
+            Err((Some(ServerErrorKind::Moving), _))
+                if move_phase(metrics) != Some(MovePhase::Following) => {}
             Err((_, error)) => return Err(error),
         }
     }

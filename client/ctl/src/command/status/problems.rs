@@ -279,12 +279,12 @@ impl Findings {
                         encryption status' names";
             self.add("key-file", problem, next);
         }
-        let credentials = metrics.samples("quoin_credential_file_failing");
-        for (labels, _) in credentials.filter(|it| it.1 > 0.0) {
+        let files = metrics.samples("quoin_start_file_failing");
+        for (labels, _) in files.filter(|it| it.1 > 0.0) {
             let flag = shown(labels);
-            let problem = format!("{name} cannot load a file ({flag}), and would not start again");
+            let problem = format!("{name} cannot use a file ({flag}), and would not start again");
             self.add(
-                "credential-file",
+                "start-file",
                 problem,
                 "put back the file that its log names",
             );
@@ -382,7 +382,7 @@ impl Findings {
                      archive list URL', and run 'quoinctl archive take-over URL --timeline=ID' if \
                      it replaces the owner. Otherwise run 'quoinctl archive verify URL'"
                 }
-                _ => next,
+                _ => "read each member's log, and run 'quoinctl archive verify URL'",
             };
             self.add("backup-unusable", problem, next);
         }

@@ -1,7 +1,7 @@
 //! Tells what fills a store, and how to make room.
 
 use quoin_client::Client;
-use quoin_client::proto::quoinapipb::TopRequest;
+use quoin_client::proto::quoinapipb::{MovePhase, TopRequest};
 
 use super::survey::{Answer, Survey};
 use crate::{output::plain, unit};
@@ -45,6 +45,16 @@ pub(super) fn advice(survey: &Survey) -> String {
         none if none.is_empty() => "On Quoin, 'quoinctl top' shows what takes the room".to_owned(),
         some => format!("The largest prefixes, with their history, are {some}"),
     };
+    let following = Some(f64::from(MovePhase::Following as i32));
+    if survey
+        .answers()
+        .any(|it| it.metrics.value("quoin_move_phase") == following)
+    {
+        return format!(
+            "raise --quota-backend-bytes, or make room at the cluster that this one follows and \
+             run 'quoinctl defrag --cluster' here. {largest}"
+        );
+    }
     format!(
         "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
          archive or a rollback still needs it, and 'quoinctl defrag --cluster', which learners \

@@ -113,9 +113,7 @@ impl Point {
     /// A `--bump-revision` that passes every timeline's end by at least half of [`REVISION_BUMP`].
     /// It is a round number, so that it stays the same while the archive grows.
     pub(crate) fn bump(&self, catalogs: &[Catalog]) -> i64 {
-        let owner = catalogs.iter().find(|it| it.role == Role::Owner);
-        let last =
-            highest_revision(catalogs).saturating_add(owner.map_or(0, Catalog::unrecorded_bump));
+        let last = highest_possible_revision(catalogs);
         (last - self.position.revision).saturating_add(REVISION_BUMP + REVISION_BUMP / 2)
             / REVISION_BUMP
             * REVISION_BUMP
@@ -153,6 +151,12 @@ impl std::fmt::Display for Point {
 pub(crate) fn highest_revision(catalogs: &[Catalog]) -> i64 {
     let ends = catalogs.iter().map(|it| it.end().revision);
     ends.max().unwrap_or(0)
+}
+
+/// The same, with a promotion that the archive may have missed.
+pub(crate) fn highest_possible_revision(catalogs: &[Catalog]) -> i64 {
+    let owner = catalogs.iter().find(|it| it.role == Role::Owner);
+    highest_revision(catalogs).saturating_add(owner.map_or(0, Catalog::unrecorded_bump))
 }
 
 /// Whether `target` is a revision or time that the timeline has not reached.

@@ -1,18 +1,19 @@
-//! Loads the credentials again that a member reads only when it starts. A file that an operator
+//! Checks the files that a member needs to open only when it starts. A file that an operator
 //! has deleted or broken would otherwise show first when the member cannot start.
 //!
-//! The listeners' TLS files and the key file are reloaded in use, and report their own failures.
+//! TLS files and the key file are reloaded in use, and report their own failures.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{path::PathBuf, time::Duration};
+use std::{fs::OpenOptions, io, time::Duration};
 
-use quoin_base::config::{AuthToken, ServerConfig};
+use quoin_base::config::{AuthToken, LogOutput, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain, telemetry::metrics::SourceKind};
 use quoin_state::auth::AuthStore;
 
 use super::root_user;
-use crate::{peer::SourceDialer, service::Context};
+use crate::service::Context;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -33,13 +34,29 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
             AuthStore::configured(&own).map(drop)
         });
     }
-    if let Some(follow) = config.extended().follow.clone() {
-        let (certificate, key) = follow.identity.clone().unzip();
-        let files = [certificate, key, follow.trusted_ca.clone()];
-        spawn(context, "follow", &files, move || {
-            SourceDialer::new(&follow).map(drop)
-        });
+    let outputs = config.logs.outputs.iter().filter_map(|it| match it {
+        LogOutput::File(path) => Some(Some(path.clone())),
+        _ => None,
+    });
+    for (flag, files) in [
+        ("audit-log", vec![config.audit_log.clone()]),
+        ("log-outputs", outputs.collect()),
+    ] {
+        let own = files.clone();
+        let check = move || own.iter().flatten().try_for_each(|it| check_log(it));
+        spawn(context, flag, &files, check);
     }
+}
+
+/// Creates nothing, because logrotate may be between its rename and its own creation.
+fn check_log(path: &Path) -> io::Result<()> {
+    let checked = match OpenOptions::new().append(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            path.with_file_name(".").metadata().map(drop)
+        }
+        opened => opened.map(drop),
+    };
+    checked.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
 }
 
 fn spawn<E: std::error::Error + Send + 'static>(
@@ -57,8 +74,8 @@ fn spawn<E: std::error::Error + Send + 'static>(
     let exported = Arc::clone(&is_failing);
     context.metrics.add_source(
         SourceKind::Gauge,
-        "quoin_credential_file_failing",
-        "1 while a file of this flag cannot be loaded, so that the member would not start.",
+        "quoin_start_file_failing",
+        "1 while a file of this flag is unusable, so that the member would not start.",
         &[("flag", flag)],
         move || f64::from(exported.load(Ordering::Relaxed)),
     );
@@ -74,12 +91,10 @@ fn spawn<E: std::error::Error + Send + 'static>(
                 tracing::error!(
                     flag,
                     error,
-                    "cannot load a credential; fix it before a restart"
+                    "a file for the next start is unusable; fix it before a restart"
                 );
             }
         }
     };
-    context
-        .tasks
-        .spawn_until_stopped("credential files", checks);
+    context.tasks.spawn_until_stopped("start files", checks);
 }

@@ -1,0 +1,57 @@
+//! Each member makes sure that it could connect to the source and log in, if it had to.
+//!
+//! The leader's open stream outlives a firewall rule and a certificate's expiry, and other members
+//! of a standby never use their passwords. Such a fault would show first at the next election.
+
+use std::time::Duration;
+
+use quoin_base::error_chain::error_chain;
+use quoin_proto::quoinapipb::MovePhase;
+use tokio::time::{Instant, sleep};
+
+use crate::error::Error;
+use crate::member::{Local, TICK};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Long enough for the leader's next figures to arrive.
+const RETRY_PAUSE: Duration = TICK.saturating_mul(3);
+
+/// Keeps `Local::redial_failure` current, until dropped.
+pub(crate) async fn run(local: &Local) {
+    let Some(link) = &local.link else { return };
+    let mut failed_at: Option<Instant> = None;
+    loop {
+        sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
+        let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
+        let awaits_switchover =
+            mark.phase() == MovePhase::Open && !mark.is_of_etcd() && !mark.standbys.is_empty();
+        let errors = match local.needs_source() || awaits_switchover {
+            true => link.redial().await,
+            false => Vec::new(),
+        };
+        let counts = |error: &&Error| match awaits_switchover {
+            // A standby that is down is no problem of its primary's.
+            true => matches!(error, Error::Denied { .. }),
+            // The leader reports a source that is lost for all.
+            false => current_at > failed_at,
+        };
+        let lasting = errors.iter().find(counts).filter(|_| failed_at.is_some());
+        let problem = lasting.map(|error| {
+            format!(
+                "member {:x} cannot make a new connection to the cluster in --follow, which an \
+                 election or a switchover needs: {}",
+                local.member_id,
+                error_chain(error)
+            )
+        });
+        let mut reported = local.redial_failure.lock();
+        if let (None, Some(problem)) = (&*reported, &problem) {
+            tracing::warn!(
+                problem,
+                "the move has a problem; see `quoinctl move status`"
+            );
+        }
+        *reported = problem;
+        failed_at = (!errors.is_empty()).then(Instant::now);
+    }
+}
