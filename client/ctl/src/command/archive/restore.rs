@@ -1,7 +1,7 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
 use quoin_archive::{Heir, Owner, Parent};
-use quoin_offline::archive::bequeath;
+use quoin_offline::archive::{Catalog, bequeath};
 use quoin_offline::{Founder, NewDirectory};
 
 use crate::failure::{Failure, STATUS_ERROR};
@@ -43,26 +43,8 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             false => named_heir(&source, &point, &founder, member.first_revision(&file))?,
         };
         let _progress = Progress::start_logged("making the member");
-        let (revision, last) = (
-            member.make_from(&mut file, &founder)?,
-            highest_revision(&catalogs),
-        );
-        if revision <= last {
-            crate::complain(&format!(
-                "Warning: the new cluster starts at revision {revision}, and the archive's \
-                 timelines reach {last}. If clients cache what they read, restore all members with \
-                 --bump-revision={} --mark-compacted. Ignore this if only the cluster that this \
-                 member joins has come that far.",
-                point.bump(&catalogs)
-            ));
-        } else if revision <= highest_possible_revision(&catalogs) {
-            crate::complain(&format!(
-                "Warning: the new cluster starts at revision {revision}, which a promoted standby \
-                 may have used. If one was promoted, watchers will skip writes, unless you \
-                 restore all members with --bump-revision={} --mark-compacted.",
-                point.bump(&catalogs)
-            ));
-        }
+        let revision = member.make_from(&mut file, &founder)?;
+        warn_of_reused_revisions(revision, &point, &catalogs);
         // An heir without an origin would match every cluster with its id.
         let origin = founder.origin().ok_or_else(|| {
             let text = "the new member's identity.json cannot be read back; check its volume";
@@ -102,6 +84,27 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         position_text(point.position),
     );
     output::write(text.as_bytes())
+}
+
+/// `revision` is the new cluster's first.
+fn warn_of_reused_revisions(revision: i64, point: &Point, catalogs: &[Catalog]) {
+    let last = highest_revision(catalogs);
+    if revision <= last {
+        crate::complain(&format!(
+            "Warning: the new cluster starts at revision {revision}, and the archive's \
+             timelines reach {last}. If clients cache what they read, restore all members with \
+             --bump-revision={} --mark-compacted. Ignore this if only the cluster that this \
+             member joins has come that far.",
+            point.bump(catalogs)
+        ));
+    } else if revision <= highest_possible_revision(catalogs) {
+        crate::complain(&format!(
+            "Warning: the new cluster starts at revision {revision}, which a promoted standby \
+             may have used. If one was promoted, watchers will skip writes, unless you \
+             restore all members with --bump-revision={} --mark-compacted.",
+            point.bump(catalogs)
+        ));
+    }
 }
 
 fn check_flags_for_files(flags: Flags<'_>) -> Result<(), Failure> {
