@@ -257,10 +257,10 @@ groups:
           runbook: docs/runbook.md#quoinstartfilefailing
 
       - alert: quoinAuditLinesLost
-        expr: increase(quoin_audit_lost_lines_total[15m]) > 0
+        expr: increase(quoin_audit_lost_lines_total[15m]) > 0 or min_over_time(quoin_audit_failing[1m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has dropped lines of its audit log."
+          summary: "{{ $labels.instance }} cannot write its audit log, or has dropped lines of it."
           runbook: docs/runbook.md#quoinauditlineslost
 
       - alert: quoinHistoryForked

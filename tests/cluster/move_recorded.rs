@@ -16,7 +16,9 @@
 //!
 //! `v12-archive` is that of a managed primary with the key `k` and a standby. `v12-standby` is that
 //! standby after it has seen the primary restored, and `v12-promoted` after its promotion. The
-//! primary had stopped before the promotion.
+//! primary had stopped before the promotion. `v12-diverged` is a standby whose primary has returned
+//! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
+//! without `standby.json`.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -161,4 +163,28 @@ fn a_recorded_archive_knows_that_its_cluster_had_a_standby() {
     let history = History::find(storage).unwrap().unwrap();
     assert!(history.newest.has_standby);
     assert_eq!(history.first_revision(), 3_000_000_002);
+}
+
+#[tokio::test]
+async fn a_recorded_standby_knows_the_restore_of_its_diverged_primary() {
+    let folder = tempfile::tempdir().unwrap();
+    unpack(
+        &testdata().join("upgrade/v12-diverged.tar.gz"),
+        folder.path(),
+    )
+    .unwrap();
+    let flag = format!("--archive=file://{}/archive", folder.path().display());
+    let options = Options::new(1).flags(["--manage-membership", &flag]);
+    let source = Cluster::start(options).await.unwrap();
+    let options = moving::following(Options::new(1), &source.urls());
+    let standby = start(options, Some("v12-diverged"));
+    standby.wait_leader().await.unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(&standby, 0, promote).await.unwrap();
+    moving::wait_phase(&source, MovePhase::Deposed)
+        .await
+        .unwrap();
 }

@@ -11,8 +11,8 @@ use crate::tree::{none, root};
 /// A selector without these labels would mix clusters.
 const OF_CLUSTER: &str = r#"{job="$cluster", namespace="$namespace""#;
 
-/// Exported only with `--audit-log`, so `cluster/audit/file` checks it and the list lacks it.
-const AUDIT_METRIC: &str = "quoin_audit_lost_lines_total";
+/// Exported only with `--audit-log`, so `cluster/audit/file` checks them and the list lacks them.
+const AUDIT_METRICS: [&str; 2] = ["quoin_audit_failing", "quoin_audit_lost_lines_total"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap()
@@ -29,7 +29,7 @@ fn metrics(text: &str) -> impl Iterator<Item = &str> {
 fn the_dashboard_and_the_alerts_name_only_exported_metrics() {
     let exported = read("tests/testdata/metric_names.txt");
     let is_exported = |name: &str| {
-        let names = exported.lines().chain([AUDIT_METRIC]);
+        let names = exported.lines().chain(AUDIT_METRICS);
         let mut suffixes = names.filter_map(|it| name.strip_prefix(it));
         suffixes.any(|suffix| ["", "_bucket", "_count", "_sum"].contains(&suffix))
     };

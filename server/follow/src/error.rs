@@ -23,6 +23,9 @@ pub enum Error {
     Outdated(u64),
     #[error("{endpoint}: {reason}")]
     NotSent { endpoint: String, reason: String },
+    /// A member is there, but one side rejects the other's TLS.
+    #[error("{endpoint}: {reason}")]
+    Handshake { endpoint: String, reason: String },
     #[error("{endpoint}: {}", status.message())]
     Call { endpoint: String, status: Status },
     #[error(
@@ -217,7 +220,11 @@ impl Error {
     pub(crate) fn may_leave_calls(&self) -> bool {
         matches!(
             self,
-            Self::Call { .. } | Self::NotSent { .. } | Self::Denied { .. } | Self::Fence(_)
+            Self::Call { .. }
+                | Self::NotSent { .. }
+                | Self::Handshake { .. }
+                | Self::Denied { .. }
+                | Self::Fence(_)
         )
     }
 

@@ -5,9 +5,10 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
 use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
+use quoin_state::cluster::{Feature, unix_milliseconds};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
-use quoin_state::{alarm::describe, cluster::Feature, replica::Replica};
+use quoin_state::{alarm::describe, replica::Replica};
 use tokio::{sync::watch, time::Instant};
 
 use crate::error::{Error, Result};
@@ -44,6 +45,8 @@ pub(crate) struct Local {
     pub(crate) intake: tokio::sync::Mutex<()>,
     /// Written by `vigil`.
     pub(crate) users: watch::Sender<Freshness>,
+    /// The end of the rollback window in the mark, and on this member's monotonic clock.
+    window_end: parking_lot::Mutex<Option<(i64, Instant)>>,
     /// The revision at each of the last ticks, the newest first.
     revisions: parking_lot::Mutex<VecDeque<(Instant, i64)>>,
 }
@@ -116,6 +119,7 @@ impl Local {
             next_stream: None.into(),
             audit_due: None.into(),
             intake: ().into(),
+            window_end: None.into(),
             revisions: VecDeque::new().into(),
         }
     }
@@ -282,6 +286,22 @@ impl Local {
 
     pub(crate) fn note_users_current(&self, at: Instant) {
         (self.figures).send_modify(|it| it.users_current_at = it.users_current_at.max(Some(at)));
+    }
+
+    /// The rest of the rollback window. Its closing is final, so a wall clock that jumps ahead after
+    /// this member's first call does not shorten it.
+    pub(crate) fn window_left(&self) -> Duration {
+        let (until, now) = (self.mark().way_back_until, Instant::now());
+        let left = u64::try_from(until.saturating_sub(unix_milliseconds())).unwrap_or(0);
+        let (left, mut end) = (Duration::from_millis(left), self.window_end.lock());
+        end.take_if(|(known, _)| *known != until);
+        let (_, end) = end.get_or_insert((until, now + left));
+        left.max(end.duration_since(now))
+    }
+
+    /// Takes the leader's [`Self::window_left`], because this member's wall clock may be wrong.
+    pub(crate) fn adopt_window(&self, until: i64, left: Duration) {
+        *self.window_end.lock() = Some((until, Instant::now() + left));
     }
 
     /// To be called at each tick.

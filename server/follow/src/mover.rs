@@ -96,6 +96,9 @@ struct Answer {
     /// The member of etcd that is to get no calls; else 0.
     #[prost(uint64, tag = "8")]
     avoided_id: u64,
+    /// The rest of the rollback window. Absent before 0.12.2.
+    #[prost(uint32, optional, tag = "9")]
+    window_left_seconds: Option<u32>,
 }
 
 impl Answer {
@@ -307,6 +310,7 @@ impl Mover {
             let users_at = self.local.figures.borrow().users_current_at;
             let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
             answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
+            answer.window_left_seconds = self.local.window_left().as_secs().try_into().ok();
             answer.is_cut_off = self.is_cut_off();
             answer.avoided_id = self.local.link.as_ref().map_or(0, Link::avoided_id);
             Ok(answer.encode_to_vec().into())
@@ -431,6 +435,10 @@ impl Mover {
                 && local.term().is_none()
             {
                 local.figures.send_modify(|it| answer.update(it, asked));
+                if let Some(seconds) = answer.window_left_seconds {
+                    let left = Duration::from_secs(seconds.into());
+                    local.adopt_window(answer.status.way_back_until, left);
+                }
                 if let Some(link) = &local.link {
                     link.avoid(answer.avoided_id);
                     reaches_source =

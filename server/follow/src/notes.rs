@@ -36,6 +36,8 @@ pub(crate) enum Note {
     Undeposed = 8,
     /// A revision far ahead of the store's, at which a cluster in `--follow` has answered.
     BumpedRevision = 9,
+    /// The timeline that the source has begun since it diverged.
+    SourceFork = 10,
 }
 
 impl Note {
@@ -52,7 +54,7 @@ impl Note {
             Self::KeptRevision | Self::Drill | Self::Undeposed => {
                 format!("{} ", mark.cuts_count + u64::from(mark.follows()))
             }
-            Self::SourceTimeline => format!("{} ", mark.source.instance),
+            Self::SourceTimeline | Self::SourceFork => format!("{} ", mark.source.instance),
             Self::ReverseReplication | Self::RollbackBegun => format!("{} ", mark.way_back_until),
         }
     }

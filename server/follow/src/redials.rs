@@ -24,22 +24,22 @@ pub(crate) async fn run(local: &Local) {
         sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
         let awaits_switchover =
-            mark.phase() == MovePhase::Open && !mark.is_of_etcd() && !mark.standbys.is_empty();
+            mark.phase() == MovePhase::Open && !mark.has_way_back() && !mark.standbys.is_empty();
         let errors = match local.needs_source() || awaits_switchover {
             true => link.redial().await,
             false => Vec::new(),
         };
         let counts = |error: &&Error| match awaits_switchover {
             // A standby that is down is no problem of its primary's.
-            true => matches!(error, Error::Denied { .. }),
-            // The leader reports a source that is lost for all.
-            false => current_at > failed_at,
+            true => matches!(error, Error::Denied { .. } | Error::Handshake { .. }),
+            // The leader reports a source that is lost for all. A fenced etcd is never current.
+            false => mark.has_way_back() || current_at > failed_at,
         };
         let lasting = errors.iter().find(counts).filter(|_| failed_at.is_some());
         let problem = lasting.map(|error| {
             format!(
-                "member {:x} cannot make a new connection to the cluster in --follow, which an \
-                 election or a switchover needs: {}",
+                "member {:x} cannot make a new connection to most of --follow, which an \
+                 election or a switchover needs, so correct that first: {}",
                 local.member_id,
                 error_chain(error)
             )

@@ -146,7 +146,10 @@ async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.
 /// A watch that its client resumes here waits for a future revision, without an error.
 fn report_later_revisions(local: &Local, source: &MoveStatusResponse) {
-    let is_ahead = source.phase() == MovePhase::Deposed && source.revision > local.revision();
+    // A watch from before the compaction is cancelled, but a later compaction mends no watch.
+    let is_ahead = source.phase() == MovePhase::Deposed
+        && (source.revision > local.store.compact_revision()
+            || local.has_concern(Concern::Overtaken));
     let text = format!(
         "the deposed source had reached revision {}, so its clients' watches miss writes here; \
          restart those clients, save its snapshot, and stop it",

@@ -166,10 +166,13 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "writes are held until the leader finishes or falls back; if there is no leader, \
              start this cluster's members, and do not lift the fence by hand"
         }
+        (Open, SourceKind::Etcd) if has_source && !mark.standbys.is_empty() => {
+            "stop etcd; before a switchover, --follow must name the standby in its place"
+        }
         (Open, SourceKind::Etcd) if has_source => {
             "stop etcd, and remove --follow at the members' next restart"
         }
-        (Open, SourceKind::Quoin) if release::is_drill(local) => {
+        (Open, SourceKind::Quoin) if release::is_drill(local) && !release::is_settled(local) => {
             "this cluster was promoted without --follow, as in a drill, and lacks the source's \
              writes since; point the clients at it only if the source and its archive are lost"
         }

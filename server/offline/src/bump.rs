@@ -11,7 +11,8 @@ use quoin_store::backend::{self, Backend};
 use quoin_store::encryption::KeyFile;
 
 use crate::{
-    error::OfflineError, plan::Source, progress::Progress, state::State, survivor::Survivor,
+    archive::PROMOTION_BUMP_MAX, error::OfflineError, plan::Source, progress::Progress,
+    state::State, survivor::Survivor,
 };
 
 /// The limit of a restore too. The backend opens no state beyond twice this revision.
@@ -89,8 +90,15 @@ pub fn bump_in_place(config: &ServerConfig) -> Result<(), OfflineError> {
         return Err(OfflineError::Unusable(cut));
     }
     let from = state.store.revision();
+    let amount = config.extended().forced_revision_bump;
+    if state.has_had_standby() && amount <= PROMOTION_BUMP_MAX.unsigned_abs() {
+        tracing::warn!(
+            "this cluster has had a standby; if that was promoted, it has used these revisions, so \
+             stop one of the two and restart its clients"
+        );
+    }
     if state.takes_writes() {
-        bump(&mut state, config.extended().forced_revision_bump, path)?;
+        bump(&mut state, amount, path)?;
         tracing::warn!(
             from,
             to = state.store.revision(),

@@ -6,8 +6,15 @@ use quoin_state::cluster::ArchiveMark;
 use quoin_store::{backend::Applied, etcd_file::Provenance};
 
 use crate::{
-    archive::REVISION_BUMP, bump::bump, directory::NewDirectory, error::OfflineError,
-    founder::Founder, identity::Ids, plan::Plan, progress::Progress, survivor::Report,
+    archive::{PROMOTION_BUMP_MAX, REVISION_BUMP},
+    bump::bump,
+    directory::NewDirectory,
+    error::OfflineError,
+    founder::Founder,
+    identity::Ids,
+    plan::Plan,
+    progress::Progress,
+    survivor::Report,
     verdict::Verdict,
 };
 
@@ -31,12 +38,24 @@ pub struct Recovery {
 impl Plan {
     /// The revisions that [`Self::apply`] skips; unless 0, it also compacts the history. By default
     /// it skips a billion if writes may be missing, because clients may know their revisions.
-    /// A standby skips none: it fetches the missing writes from its source.
+    /// A standby skips none: it fetches the missing writes from its source. A primary skips three
+    /// billion, because its standby may have been promoted.
     pub fn revision_bump(&self) -> u64 {
         let is_needed =
             !self.verdict().is_complete() && self.state().is_some_and(|it| it.takes_writes());
-        let default = if is_needed { REVISION_BUMP } else { 0 };
+        let default = match (is_needed, self.has_had_standby()) {
+            (false, _) => 0,
+            (true, false) => REVISION_BUMP,
+            (true, true) => REVISION_BUMP + PROMOTION_BUMP_MAX,
+        };
         self.asked_bump.unwrap_or(default.unsigned_abs())
+    }
+
+    /// Whether the cluster is a primary, whose standby may be newer or promoted.
+    #[doc(hidden)]
+    pub fn has_had_standby(&self) -> bool {
+        self.state()
+            .is_some_and(crate::state::State::has_had_standby)
     }
 
     /// The same plan with another [`Self::revision_bump`].

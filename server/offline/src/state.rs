@@ -166,6 +166,11 @@ impl State {
         self.moving.takes_writes()
     }
 
+    /// Whether the cluster takes writes, and a standby could have been promoted in its place.
+    pub(crate) fn has_had_standby(&self) -> bool {
+        self.takes_writes() && !self.moving.mark().standbys.is_empty()
+    }
+
     /// The name that a member published.
     pub(crate) fn name_of(&self, member_id: u64) -> Option<String> {
         self.cluster.published_name(member_id)

@@ -183,9 +183,9 @@ impl Encryption {
     /// Returns whether it is still lost.
     fn keep_keyring(&self, file: &KeyFile, was_lost: bool) -> Result<bool, encryption::Error> {
         let directory = &self.member_directory;
-        // A copy from before a rotation opens too, but lacks the newer data keys.
+        // An older copy opens too, and so does another member's, but they lack data keys.
         let stored = Keyring::open(directory, Some(file)).ok().flatten();
-        let is_lost = stored.is_none_or(|it| it.key_id() != self.keyring.key_id());
+        let is_lost = stored.is_none_or(|it| !it.has_keys_of(&self.keyring));
         // By the second look, the file check has stopped a member whose whole directory is being
         // deleted or replaced.
         if is_lost && was_lost {

@@ -371,6 +371,14 @@ fn assemble(
 
 fn export_audit_losses(metrics: &Metrics, observers: &Arc<Observers>) {
     if observers.audit.is_some() {
+        let watched = Arc::clone(observers);
+        metrics.add_source(
+            SourceKind::Gauge,
+            "quoin_audit_failing",
+            "1 while the audit log's file takes no lines, else 0.",
+            &[],
+            move || f64::from(watched.audit.as_ref().is_some_and(AuditLog::is_failing)),
+        );
         let observers = Arc::clone(observers);
         metrics.add_source(
             SourceKind::Counter,

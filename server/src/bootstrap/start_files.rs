@@ -6,7 +6,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{fs::OpenOptions, io, time::Duration};
+use std::{
+    fs::{File, OpenOptions},
+    io,
+    time::Duration,
+};
 
 use quoin_base::config::{AuthToken, LogOutput, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain, telemetry::metrics::SourceKind};
@@ -32,6 +36,12 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
         let files = [jwt.public_key.clone(), jwt.private_key.clone()];
         spawn(context, "auth-token", &files, move || {
             AuthStore::configured(&own).map(drop)
+        });
+    }
+    if let Some(path) = config.extended().config_file.clone() {
+        let files = [Some(path.clone())];
+        spawn(context, "config-file", &files, move || {
+            File::open(&path).map(drop)
         });
     }
     let outputs = config.logs.outputs.iter().filter_map(|it| match it {

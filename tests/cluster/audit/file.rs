@@ -45,6 +45,10 @@ async fn a_pipe_that_nobody_reads_stops_neither_calls_nor_the_end_of_the_member(
         is_reported.then_some(()).ok_or(output)
     });
     reported.await.unwrap();
+    assert_eq!(
+        http::metric(port, "quoin_audit_failing").await.unwrap(),
+        1.0
+    );
 
     let lost = http::metric(port, "quoin_audit_lost_lines_total").await;
     let mut lines = BufReader::new(pipe.unwrap()).lines();

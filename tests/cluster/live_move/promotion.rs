@@ -247,6 +247,22 @@ async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_t
 }
 
 #[tokio::test]
+async fn a_primarys_hosts_do_not_restore_an_archive_that_other_hosts_have_restored() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut source, _, url) = pair_with_archive(archive.path()).await;
+    wait_object(archive.path(), "/site-").await;
+    lose_disk(&mut source, 0);
+    let flag = format!("--archive={url}");
+    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
+    let mut other = Cluster::prepare(options).unwrap();
+    restore_despite(&mut other, archive.path(), "had a standby").await;
+    wait_logged(&other, "a restore will wait").await;
+    fs::remove_file(wait_object(archive.path(), "/standby").await).unwrap();
+    source.start_all().unwrap();
+    wait_logged(&source, "or to other hosts").await;
+}
+
+#[tokio::test]
 async fn a_promoted_cluster_without_follow_reports_a_source_that_it_never_deposed() {
     for is_deposed in [false, true] {
         let (mut source, mut standby) = pair(Options::new(1), 1).await;

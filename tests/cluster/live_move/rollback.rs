@@ -201,3 +201,22 @@ async fn reverse_replication_ends_on_time_after_a_refused_rollback() {
     assert_ne!(fenced.await.unwrap().way_back_until, 0);
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_clock_that_jumps_ahead_does_not_close_the_window() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    let started = moving::start_follower(Options::new(1).interposed(), &etcd.urls()).await;
+    let quoin = started.unwrap();
+    ctl(&quoin, "move cut --yes --force --max-pause=20s").unwrap();
+    eventually(&quoin, "move status", "at the present rate").await;
+    quoin
+        .control(0)
+        .unwrap()
+        .shift_clock(86_400_000_000_000)
+        .unwrap();
+    // The leader looks at the window each second, so several times before this lease ends.
+    let lease = grant(&quoin, 4);
+    eventually(&quoin, &format!("lease timetolive {lease}"), "expired").await;
+    force(&quoin, Verb::Back).await;
+}

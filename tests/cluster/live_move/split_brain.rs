@@ -311,7 +311,7 @@ async fn a_promoted_standby_on_an_old_volume_does_not_reuse_its_revisions() {
     wait_archived(&b, first).await;
     return_on_copy(&mut b);
     eventually(&b, "move promote", "restore that instead").await;
-    force(&b, Verb::Promote).await;
+    ctl(&b, "move promote --yes").unwrap();
     assert!(put(&b, 0, "k", "second").await > first + 1_000_000);
 }
 
@@ -341,4 +341,34 @@ async fn a_primary_that_has_diverged_and_was_restored_since_is_deposed() {
     eventually(&b, "move promote", "a promotion deposes it").await;
     force(&b, Verb::Promote).await;
     moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_recovery_of_a_primary_names_its_standby_and_passes_a_promotion() {
+    let (mut a, b) = pair(Options::new(3), 1).await;
+    // A leader has every entry.
+    let survivor = a.wait_leader().await.unwrap();
+    // The standby announces itself before it reports that it is current.
+    ctl(&b, "move status --wait").unwrap();
+    a.kill_all().unwrap();
+    let data = a.member(survivor).unwrap().data.display();
+    let line = format!("recover --apply --accept-missing-writes --data-dir={data}.new {data}");
+    let (_, told, warning) = finish(&mut command(&line), "");
+    assert!(told.contains("bumped by 3000000000"), "{told}{warning}");
+    assert!(warning.contains("has had a standby"), "{warning}");
+}
+
+#[tokio::test]
+async fn a_primary_whose_user_could_not_follow_after_a_switchover_says_so() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    restart(&mut a, &[&follow(&b), "--follow-user=app:word"]).await;
+    for line in ["user add root:secret", "user add app:word", "auth enable"] {
+        ctl(&a, line).unwrap();
+    }
+    eventually(
+        &a,
+        "--user=root:secret move status",
+        "a user with the role root",
+    )
+    .await;
 }

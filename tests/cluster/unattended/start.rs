@@ -137,6 +137,7 @@ async fn a_guarded_cluster_starts_only_from_its_own_archive() {
         MANAGED.to_owned(),
         format!("--archive={}", url("empty")),
         format!("--restore-from={}", url("own")),
+        format!("--follow={}", cluster.url(0)),
     ] {
         lose_disk(&mut cluster, 0);
         cluster

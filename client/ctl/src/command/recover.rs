@@ -45,7 +45,17 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 
 fn show(sources: &[Source], work: &Path, printer: Printer) -> Result<(), Failure> {
     let plan = Plan::make(sources, work, &mut reporter()).map_err(failure)?;
+    warn_of_standby(&plan);
     printer.print_plan(&plan)
+}
+
+fn warn_of_standby(plan: &Plan) {
+    if plan.has_had_standby() {
+        crate::complain(
+            "Warning: this cluster has had a standby, which may have later writes or be promoted. \
+             Run `quoinctl move status` there before you start a recovered member.",
+        );
+    }
 }
 
 fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failure> {
@@ -53,6 +63,7 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
     target.founder(None, "auto").map_err(failure)?;
     let mut told = reporter();
     let mut plan = Plan::make(sources, work, &mut told).map_err(failure)?;
+    warn_of_standby(&plan);
     if let Some(amount) = target.bump {
         plan = plan.with_revision_bump(amount);
     }

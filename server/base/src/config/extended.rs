@@ -35,6 +35,8 @@ pub struct ExtendedConfig {
     pub is_root_password_verbatim: bool,
     /// The cluster has had data, so empty managed members bootstrap it only from its own archive.
     pub forbids_empty_cluster: bool,
+    /// The file that these settings were read from.
+    pub config_file: Option<PathBuf>,
 }
 
 /// The settings of the continuous backup.

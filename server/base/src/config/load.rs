@@ -119,8 +119,9 @@ pub(super) fn load_on(
         return Err(LoadError::VersionWanted);
     }
     let mut file = None;
-    if let Some(path) = config_file(&values, environment) {
-        match from_file(&path, &values, environment, &mut notices) {
+    let path = config_file(&values, environment);
+    if let Some(path) = &path {
+        match from_file(path, &values, environment, &mut notices) {
             Ok((read, bytes)) => (values, file) = (read, Some(bytes)),
             Err(error) => return Err(LoadError::Refused { error, notices }),
         }
@@ -130,7 +131,8 @@ pub(super) fn load_on(
     let values = older_etcd::translate(values, &mut notices).map_err(resolve::Refusal::Verify);
     let resolved = values
         .and_then(|values| resolve::resolve(&values, file.is_some(), find_host, &mut notices));
-    let checked = resolved.and_then(|config| {
+    let checked = resolved.and_then(|mut config| {
+        config.feature_gates.extended.config_file = path.map(Into::into);
         if let Some(bytes) = &file {
             earlier_builds::check_directories(bytes, &config)?;
         }

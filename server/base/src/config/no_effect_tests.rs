@@ -97,6 +97,8 @@ fn fields(config: &ServerConfig) -> BTreeMap<String, String> {
     }
     // `Debug` of the gates repeats the extended settings.
     fields.insert("feature_gates".into(), config.feature_gates.to_string());
+    // This names the source of the settings, and is none of them.
+    fields.remove("config_file");
     // `Debug` hides the login.
     let login = config.registry.as_ref().and_then(|it| it.login.as_ref());
     if let Some(RegistryLogin::User(name, password)) = login {

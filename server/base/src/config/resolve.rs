@@ -169,6 +169,7 @@ fn extended(values: &Values) -> Result<ExtendedConfig, String> {
         follow: super::follow::resolve(values)?,
         manages_membership: super::managed::resolve(values)?,
         restore_from: super::managed::restore_from(values)?,
+        config_file: None,
         manages_space: values.bool("manage-space"),
         repairs_itself: values.bool("self-repair"),
         is_root_password_verbatim: values.bool("root-password-verbatim"),

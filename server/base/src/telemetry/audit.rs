@@ -104,6 +104,11 @@ impl AuditLog {
         self.shared.queue.lock().lost_total
     }
 
+    /// Whether lines wait for a file that takes none. A restart would lose them.
+    pub fn is_failing(&self) -> bool {
+        self.shared.queue.lock().has_failed
+    }
+
     /// Writes and syncs what is queued, and ends the thread. Blocks for up to [`CLOSE_TIMEOUT`].
     pub fn close(&self) {
         let mut queue = self.shared.queue.lock();
@@ -246,7 +251,7 @@ mod tests {
         fs::remove_dir_all(&folder).unwrap();
         log.write(b"line");
         let began = Instant::now();
-        while !log.shared.queue.lock().has_failed {
+        while !log.is_failing() {
             assert!(began.elapsed() < Duration::from_secs(60), "no failure");
             std::thread::sleep(BATCH_PAUSE);
         }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::{Cause, Head, Timeline};
+use quoin_base::wall_time::SKEW_MAX;
 use quoin_offline::archive::{Catalog, Probed, Role, probe};
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +43,10 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             standing.is_owner()
         );
         let is_asked = std::mem::take(&mut worker.requests.lock().is_check_due);
-        let is_due = is_asked || ended.elapsed() >= pause;
+        let is_misdated = standing.is_owner()
+            && !checked.is_failing
+            && checked.succeeded_at > archive.now().saturating_add(SKEW_MAX);
+        let is_due = is_asked || is_misdated || ended.elapsed() >= pause;
         if standing != Standing::Unknown && (is_due || subject != checked.subject) {
             // A storage that spoils every base must not get one after another without a pause.
             let may_repair = is_due || failures_count == 0;

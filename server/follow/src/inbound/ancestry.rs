@@ -37,19 +37,14 @@ pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
     Note::SourceTimeline.write(local, &spool.timeline).await
 }
 
-/// Adds the timeline that a source has begun since it diverged. A restore may take either one.
+/// Notes the timeline that a source has begun since it diverged. A restore may take either one.
 pub(super) async fn note_fork(local: &Local, source: &Connection) -> Result<()> {
-    let (noted, present) = (
-        Note::SourceTimeline.read(local),
-        ask(source, None).await?.timeline,
-    );
-    let followed = noted.split(',').next().unwrap_or_default();
-    if present.is_empty() || noted.split(',').any(|it| it == present) {
+    let present = ask(source, None).await?.timeline;
+    let known = [Note::SourceTimeline, Note::SourceFork].map(|it| it.read(local));
+    if present.is_empty() || known.contains(&present) {
         return Ok(());
     }
-    Note::SourceTimeline
-        .write(local, &format!("{followed},{present}"))
-        .await?;
+    Note::SourceFork.write(local, &present).await?;
     tracing::info!(
         timeline = present,
         "the source has begun another timeline in its archive"
@@ -154,10 +149,13 @@ pub(super) async fn audit(local: &Local, source: &Connection, proven: bool) -> R
 /// that restores this cluster's own timeline.
 pub(crate) async fn is_restored_source(local: &Local, cluster: &Connection) -> Result<bool> {
     let own = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
-    let noted = Note::SourceTimeline.read(local);
-    let mut known = noted.split(',').chain([own.as_str()]);
+    let known = [
+        Note::SourceTimeline.read(local),
+        Note::SourceFork.read(local),
+        own,
+    ];
     let theirs = ask(cluster, None).await?.source_timelines;
-    Ok(known.any(|id| !id.is_empty() && theirs.iter().any(|it| it == id)))
+    Ok(known.iter().any(|it| !it.is_empty() && theirs.contains(it)))
 }
 
 /// The member answers after a read barrier.

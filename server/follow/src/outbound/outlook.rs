@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use quoin_base::blocking;
-use quoin_state::{cluster::unix_milliseconds, moving::MoveStep};
+use quoin_state::moving::MoveStep;
 use tokio::time::{Instant, sleep};
 
 use super::{backlog, guard::close, mirror::room_below, transaction};
@@ -23,7 +23,7 @@ const CLOSING_PERCENT: u64 = 90;
 /// A backlog of this size is not worth reading etcd's quota.
 const BACKLOG_BYTES_SMALL: i64 = 1 << 20;
 /// The log announces the end of the window so many milliseconds before.
-const NOTICE_MILLIS: i64 = 600_000;
+const NOTICE_MILLIS: u128 = 600_000;
 
 /// Revisions a second on both sides.
 #[derive(Clone, Copy, Debug)]
@@ -127,15 +127,21 @@ pub(super) async fn run(session: &Session) -> Infallible {
 }
 
 async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()> {
-    match session.mark().way_back_until - unix_milliseconds() {
+    match session.window_left().as_millis() {
         // The operator has agreed to an etcd without a fence only for this long.
-        ..=0 if Note::RollbackBegun.is_set(session) => {
+        0 if Note::RollbackBegun.is_set(session) => {
             Note::ReverseReplication.write(session, "").await?
         }
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
-        ..=0 => session.commit(MoveStep::Close(String::new())).await?,
+        0 => {
+            session.commit(MoveStep::Close(String::new())).await?;
+            tracing::warn!("--way-back has run out, so the way back to etcd is closed");
+        }
         left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {
-            tracing::warn!(seconds = left / 1000, "the way back to etcd closes soon");
+            tracing::warn!(
+                seconds = left as u64 / 1000,
+                "the way back to etcd closes soon"
+            );
         }
         _ => {}
     }

@@ -35,6 +35,7 @@ pub(crate) mod path {
     pub(crate) const MOVE_STATUS: &str = "/quoinapipb.Move/Status";
     pub(crate) const ANCESTRY: &str = "/quoinapipb.Ancestry/Check";
     pub(crate) const FEED: &str = "/quoinapipb.Move/Feed";
+    pub(crate) const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";
     pub(crate) const ANNOUNCE: &str = "/quoinapipb.Move/Announce";
 }
 

@@ -3,14 +3,18 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use quoin_base::{config::FollowLogin, error_chain::error_chain};
 use quoin_proto::{etcdserverpb::StatusResponse, quoinapipb::SourceKind};
 use quoin_state::moving::Moving;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{Account, Connection};
-use super::{calls::path, wire::Dial, wire::Wire};
+use super::{calls::path, wire::Dial};
 use crate::error::{Error, Result};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -245,10 +249,27 @@ impl Link {
             .await
     }
 
-    /// The failure of a new connection to each member, unless one succeeds.
+    /// The failures of new connections to the members, if most fail. A minority may just be down.
     pub(crate) async fn redial(&self) -> Vec<Error> {
-        let dialled: BTreeMap<_, _> = self.dial_all().collect().await;
-        Option::from_iter(dialled.into_values().map(Result::err)).unwrap_or_default()
+        let redial = async |position| {
+            let connection = self.dial_at(position).await.1?;
+            if connection.is_etcd() {
+                return Ok(());
+            }
+            // Any user may ask for the status, but the feed needs the role root, as this call does.
+            match connection.call::<()>(path::ROLE_LIST, &()).await {
+                Err(error @ Error::Denied { .. }) => Err(error),
+                _ => Ok(()),
+            }
+        };
+        let count = self.source.endpoints.len();
+        let dialled = join_all((0..count).map(redial)).await;
+        let errors = Vec::from_iter(dialled.into_iter().filter_map(Result::err));
+        if errors.len() > count / 2 {
+            errors
+        } else {
+            Vec::new()
+        }
     }
 
     fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, (usize, Result<Connection>)>> {
@@ -282,18 +303,11 @@ impl Link {
 
     /// Whether any other cluster answers now, if only to refuse the login or a certificate.
     pub(crate) async fn is_answered(&self) -> bool {
-        let answers = async |position| match timeout(
-            DIAL_TIMEOUT,
-            self.source.dial.connect(position),
-        )
-        .await
-        {
-            Ok(Ok(wire)) => matches!(
-                self.greet_on(wire, position).await,
-                Ok(_) | Err(Error::Denied { .. } | Error::Call { .. })
-            ),
-            Ok(Err(error)) => error.kind() == std::io::ErrorKind::InvalidData,
-            Err(_) => false,
+        let answers = async |position| {
+            matches!(
+                self.greet(position).await,
+                Ok(_) | Err(Error::Denied { .. } | Error::Handshake { .. } | Error::Call { .. })
+            )
         };
         let answers = FuturesUnordered::from_iter((0..self.source.endpoints.len()).map(answers));
         answers.any(std::future::ready).await
@@ -304,10 +318,6 @@ impl Link {
         let wire = self
             .reach(position, self.source.dial.connect(position))
             .await?;
-        self.greet_on(wire, position).await
-    }
-
-    async fn greet_on(&self, wire: Box<dyn Wire>, position: usize) -> Result<(Connection, bool)> {
         let endpoint = self.source.endpoints[position].clone();
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
@@ -376,6 +386,12 @@ impl Link {
         let reached = timeout(DIAL_TIMEOUT, dial)
             .await
             .map_err(|_| failed(&format_args!("no answer within {DIAL_TIMEOUT:?}")))?;
-        reached.map_err(|error| failed(&error_chain(&error)))
+        reached.map_err(|error| match error.kind() {
+            std::io::ErrorKind::InvalidData => Error::Handshake {
+                endpoint: self.source.endpoints[position].clone(),
+                reason: error_chain(&error),
+            },
+            _ => failed(&error_chain(&error)),
+        })
     }
 }

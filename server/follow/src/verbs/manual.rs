@@ -4,6 +4,7 @@ use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
 use quoin_state::cluster::{ArchiveMark, archive_note};
 use quoin_state::moving::MoveStep;
+use quoin_store::etcd_file::Provenance;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::verb::{Verb, Work};
@@ -100,14 +101,16 @@ impl Verb {
         Ok(())
     }
 
-    /// Whether this standby runs on older volumes, which know nothing of an earlier promotion.
+    /// Whether this standby may run on older volumes, which know nothing of an earlier promotion.
     fn note_fork(&mut self) -> bool {
         let local = &self.local;
         let timeline = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
-        let has_forked = archive_note::has_forked(&local.cluster, &timeline);
+        let is_recovered = Provenance::source_of(&local.backend.read()).is_some();
+        let has_forked = archive_note::is_guest(&local.cluster, &timeline)
+            && (is_recovered || archive_note::has_parent(&local.cluster, &timeline));
         if has_forked {
-            let text = "this cluster's archive has a history that its volumes lack; if `quoinctl \
-                        archive list` shows an earlier promotion, restore that instead";
+            let text = "this cluster's archive may have writes that its volumes lack; if \
+                        `quoinctl archive list` shows an earlier promotion, restore that instead";
             self.note(Kind::Obstacle, text);
         }
         has_forked

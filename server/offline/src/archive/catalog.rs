@@ -247,7 +247,7 @@ impl Catalog {
     /// The revisions that a promotion may have skipped without a record in this timeline.
     pub fn unrecorded_bump(&self) -> i64 {
         match self.has_had_standby || self.is_superseded || self.followed_until == Some(i64::MAX) {
-            true => 2 * super::REVISION_BUMP,
+            true => super::PROMOTION_BUMP_MAX,
             false => 0,
         }
     }

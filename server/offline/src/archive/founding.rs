@@ -16,6 +16,8 @@ use crate::{Changes, EtcdError, OfflineError};
 
 /// Revisions that a restore skips: more than a week of 1,500 writes a second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
+/// The most that a standby's promotion skips by default.
+pub(crate) const PROMOTION_BUMP_MAX: i64 = 2 * REVISION_BUMP;
 
 /// A reason why the founder cannot restore.
 #[derive(Debug, thiserror::Error)]
@@ -151,8 +153,8 @@ impl History {
         Ok(revision)
     }
 
-    /// The objects that show that a standby has taken the writes over, from the owner or from the
-    /// hosts `sites`. Blocks.
+    /// The objects that show that a standby or its hosts have taken the writes over, from the owner
+    /// or from the hosts `sites`. Blocks.
     ///
     /// # Errors
     /// The storage failed.
@@ -173,22 +175,17 @@ impl History {
         let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
         for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
-            if last.is_superseded()? || may_be_standby(&last)? || self.has_passed_to_standby(&id)? {
+            if last.is_superseded()? || may_be_standby(&last)? || self.is_former_owner(&id)? {
                 objects.extend(sites.into_iter().map(site_document));
             }
         }
         Ok(objects)
     }
 
-    /// Whether a former standby has owned the archive since the timeline `id`. Blocks.
-    fn has_passed_to_standby(&self, id: &str) -> Result<bool, quoin_archive::Error> {
+    /// Whether the timeline `id` has owned the archive before. Blocks.
+    fn is_former_owner(&self, id: &str) -> Result<bool, quoin_archive::Error> {
         let line = Owner::read(&*self.storage)?.unwrap_or_default().line;
-        for later in line.iter().skip_while(|it| *it != id).skip(1) {
-            if may_be_standby(&Timeline::new(Arc::clone(&self.storage), later))? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(line.iter().rev().skip(1).any(|it| it == id))
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.

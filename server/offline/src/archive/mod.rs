@@ -28,6 +28,7 @@ pub use catalog::{Catalog, Span};
 pub use choice::{Target, choose, is_own_time};
 pub use descent::view_from;
 pub use error::{ArchiveError, Fault};
+pub(crate) use founding::PROMOTION_BUMP_MAX;
 pub use founding::{FoundingError, History, REVISION_BUMP};
 pub use past::Past;
 pub use probe::{Probed, probe};

@@ -112,9 +112,8 @@ impl Applicant {
         listed.sort_by_cached_key(InitialMember::peer_url_texts);
         Arc::new(Self {
             own_cluster_id,
-            // A cluster that follows another does not stay empty.
-            is_guarded: config.extended().forbids_empty_cluster
-                && config.extended().follow.is_none(),
+            // Also with `--follow`: a promoted cluster keeps that flag, and its source is older.
+            is_guarded: config.extended().forbids_empty_cluster,
             id,
             name: config.name.clone(),
             token: config.initial_cluster_token.clone(),

@@ -17,8 +17,8 @@ use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive has its \
-    data; restore a snapshot, or to start anew or from --restore-from, drop the flag on all \
-    members (the chart's ConfigMap NAME-founded)";
+    data; restore a snapshot, or to start anew, from --restore-from or from --follow, drop the \
+    flag on all members (the chart's ConfigMap NAME-founded)";
 
 /// Makes the member from an archive, or returns false if the cluster is to start empty. Blocks.
 ///
@@ -89,7 +89,10 @@ fn check_other_side(
         let reason = "it is unknown whether the followed cluster is newer";
         (reason, "removing --follow")
     } else if !superseded.is_empty() {
-        ("this cluster had left its writes to a standby", &*deletion)
+        (
+            "this cluster had left its writes to a standby, or to other hosts",
+            &*deletion,
+        )
     } else if has_standby {
         let reason = "this cluster had a standby, which may have later writes or be promoted";
         (reason, &*deletion)
@@ -158,7 +161,7 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
         }
         _ => format!(
             "{}. Mend that, or stop this member, empty its directory, and make it a cluster of one \
-             with `quoinctl snapshot restore`",
+             with `quoinctl snapshot restore`. If there is a standby, promoting it may lose less",
             error_chain(error)
         ),
     };

@@ -20,10 +20,14 @@ pub fn read(cluster: &Cluster, slot: u64, timeline: &str) -> Option<String> {
     stored.strip_prefix(timeline).map(str::to_owned)
 }
 
-/// Whether the cluster has left an earlier timeline for `timeline`, and no longer owns the archive.
-pub fn has_forked(cluster: &Cluster, timeline: &str) -> bool {
-    let has = |slot, text| read(cluster, slot, timeline).is_some_and(|it| it.contains(text));
-    has(PARENT_SLOT, "{") && has(STANDING_SLOT, "guest")
+/// Whether the cluster has left an earlier timeline for `timeline`.
+pub fn has_parent(cluster: &Cluster, timeline: &str) -> bool {
+    read(cluster, PARENT_SLOT, timeline).is_some_and(|it| it.trim() != "null")
+}
+
+/// Whether the leader has found that `timeline` does not own the archive.
+pub fn is_guest(cluster: &Cluster, timeline: &str) -> bool {
+    read(cluster, STANDING_SLOT, timeline).is_some_and(|it| it.trim() == r#""guest""#)
 }
 
 /// The command that puts `json` into `slot`.

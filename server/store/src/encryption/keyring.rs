@@ -120,6 +120,12 @@ impl Keyring {
         })))
     }
 
+    /// Whether both have the same data keys under the same key of the key file.
+    pub fn has_keys_of(&self, other: &Self) -> bool {
+        let ids = |it: &Self| Vec::from_iter(it.keys.load().data.iter().map(|(id, _)| *id));
+        self.key_id() == other.key_id() && ids(self) == ids(other)
+    }
+
     fn of(keys: Keys) -> Self {
         let session = keys.new_session();
         Self {

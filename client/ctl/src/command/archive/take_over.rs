@@ -103,7 +103,8 @@ fn warn_of_reused_revisions(new: &Catalog, all: &[Catalog]) {
         .filter(|it| it.role != Role::Copy && it.id() != new.id());
     let reused = served.filter(|it| it.end().revision > end || is_passed(it));
     if let Some(highest) = reused.map(|it| it.end().revision).max() {
-        let bump = (highest / REVISION_BUMP + 2).saturating_mul(REVISION_BUMP);
+        let passed = highest.saturating_add(new.unrecorded_bump());
+        let bump = (passed / REVISION_BUMP + 2).saturating_mul(REVISION_BUMP);
         crate::complain(&format!(
             "Warning: another timeline has reached revision {highest}. If clients have used that \
              cluster, their watches now skip writes without an error. Restart those clients, or \

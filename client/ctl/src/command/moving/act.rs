@@ -114,6 +114,12 @@ fn request(verb: Verb, flags: Flags<'_>) -> Result<MoveRequest, Failure> {
             let text = format!("--bump-revision must be from 1 to {}", u32::MAX);
             return Err(Failure::arguments(text));
         };
+        // Without the flag, the leader chooses.
+        let bump = if flags.is_given("bump-revision") {
+            bump
+        } else {
+            0
+        };
         (request.force, request.bump_revision) = (true, bump);
     }
     Ok(request)

@@ -275,9 +275,17 @@ impl Findings {
         }
         if metrics.is_set("quoin_encryption_key_file_failing") {
             let problem = format!("{name} cannot use its key file, and would not start again");
-            let next = "restart no member; put the file back, with the key that 'quoinctl \
-                        encryption status' names";
+            let next = "restart no member, and read its log; if the file is lost, put it back, \
+                        with the key that 'quoinctl encryption status' names";
             self.add("key-file", problem, next);
+        }
+        if metrics.is_set("quoin_audit_failing") {
+            let next = "make room for it, or see the member's log; a restart loses the last lines";
+            self.add(
+                "audit-log",
+                format!("{name} cannot write its audit log"),
+                next,
+            );
         }
         let files = metrics.samples("quoin_start_file_failing");
         for (labels, _) in files.filter(|it| it.1 > 0.0) {

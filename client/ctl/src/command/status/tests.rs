@@ -50,6 +50,7 @@ fn each_metric_has_its_finding() {
         ("quoin_volume_available_bytes 134217727", "volume-full"),
         (r#"quoin_tls_reload_failing{side="peer"} 1"#, "tls-reload"),
         ("quoin_encryption_key_file_failing 1", "key-file"),
+        ("quoin_audit_failing 1", "audit-log"),
         (r#"quoin_start_file_failing{flag="follow"} 1"#, "start-file"),
         ("quoin_backend_step_seconds 30", ""),
         ("quoin_backend_step_seconds 31", "backend-stalls"),
