@@ -13,7 +13,7 @@ initial-cluster-token: {{ include "quoin.name" . }}-{{ include "quoin.namespace"
 manage-membership: {{ empty .Values.forceNewClusterFrom }}
 {{- if .Values.forceNewClusterFrom }}
 force-new-cluster: true
-force-new-cluster-bump-amount: "1000000000"
+force-new-cluster-bump-amount: "3000000000"
 {{- end }}
 {{- if include "quoin.lonePod" . }}
 # If that Pod's volume is empty, it must not found a cluster.

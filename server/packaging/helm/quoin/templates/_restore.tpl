@@ -12,7 +12,9 @@
 {{/* Whether there are snapshots, which empty members cannot see and must wait for. */}}
 {{- define "quoin.waitsForSnapshot" -}}
 {{- $hasFlag := hasKey (.Values.flags | default dict) "forbid-empty-cluster" }}
-{{- $isExempt := or .Values.follow.endpoints (include "quoin.lonePod" .) $hasFlag }}
+{{- /* A primary keeps its guard when it gets `follow` for switchovers. */}}
+{{- $guard := lookup "v1" "ConfigMap" .Release.Namespace (print (include "quoin.name" .) "-founded") }}
+{{- $isExempt := or (and .Values.follow.endpoints (not $guard)) (include "quoin.lonePod" .) $hasFlag }}
 {{- if and .Values.backup.enabled (not $isExempt) }}true{{ end }}
 {{- end }}
 
@@ -53,7 +55,7 @@
     A second restore must not give out the revisions of the first again, so the bump grows faster
     than a cluster writes. Without `lookup`, as under Argo CD, each rendering must be the same.
     */}}
-    {{- $bump := 1000000000 }}
+    {{- $bump := 3000000000 }}
     {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quoin.backupClaim" .) }}
     {{- $bump = sub (now | unixEpoch | int64) 1790000000 | mul 100000 | max $bump }}
     {{- end }}
