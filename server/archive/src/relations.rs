@@ -188,8 +188,8 @@ impl Timeline {
         deleted.map_err(Error::storage("delete", &names[0]))
     }
 
-    /// The last timeline in this archive of the host with the fingerprint `site`, if it has had or
-    /// been a standby. Empty members know their hosts, but not their former cluster id.
+    /// The last timeline in this archive of the host with the fingerprint `site`.
+    /// Empty members know their hosts, but not their former cluster id.
     ///
     /// # Errors
     /// The storage failed.

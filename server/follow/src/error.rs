@@ -26,6 +26,13 @@ pub enum Error {
     /// A member is there, but one side rejects the other's TLS.
     #[error("{endpoint}: {reason}")]
     Handshake { endpoint: String, reason: String },
+    #[error("{0}: it closed the connection; check the scheme, the port and --follow-cert")]
+    Closed(String),
+    #[error(
+        "{0}: it has this cluster's id; correct --follow, or create this cluster with another \
+         --initial-cluster-token"
+    )]
+    OwnCluster(String),
     #[error("{endpoint}: {}", status.message())]
     Call { endpoint: String, status: Status },
     #[error(

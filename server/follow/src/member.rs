@@ -271,7 +271,13 @@ impl Local {
                  --quota-backend-bytes"
                 )
             });
-        alarms.chain(quota).collect()
+        let requires_auth = self.link.as_ref().is_some_and(|it| it.source.requires_auth);
+        let auth = (requires_auth && !self.auth.is_enforced()).then(|| {
+            "--root-password-file would lock the clients out, because the source has no \
+             authentication; enable it there, or drop the flag"
+                .to_owned()
+        });
+        alarms.chain(quota).chain(auth).collect()
     }
 
     /// Whether this cluster has etcd's users and roles. If so, it may go on serving by them.

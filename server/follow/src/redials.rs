@@ -31,7 +31,13 @@ pub(crate) async fn run(local: &Local) {
         };
         let counts = |error: &&Error| match awaits_switchover {
             // A standby that is down is no problem of its primary's.
-            true => matches!(error, Error::Denied { .. } | Error::Handshake { .. }),
+            true => matches!(
+                error,
+                Error::Denied { .. }
+                    | Error::Handshake { .. }
+                    | Error::Closed(_)
+                    | Error::OwnCluster(_)
+            ),
             // The leader reports a source that is lost for all. A fenced etcd is never current.
             false => mark.has_way_back() || current_at > failed_at,
         };

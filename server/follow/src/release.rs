@@ -34,24 +34,27 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
 }
 
 /// Reports a standby in `--follow` that has gone on without this primary. One that has switched
-/// over to a third cluster since its promotion no longer calls here. Runs until dropped.
+/// over to a third cluster since its promotion no longer calls here. A restored cluster has
+/// forgotten its role, and reports any primary there. Runs until dropped.
 pub(crate) async fn watch_standby(local: &Local) -> Infallible {
-    let is_primary = |mark: &MoveMark| mark.phase() == MovePhase::Open && !mark.is_of_etcd();
+    let is_primary = |mark: &MoveMark| mark.takes_writes() && !mark.is_of_etcd();
     loop {
         local.moving.wait_for(is_primary).await;
         sleep(WATCH_PAUSE).await;
         let (mark, mut is_split) = (local.mark(), false);
         if let Ok(link) = local.link()
             && let Ok(other) = link.shared().await
-            && mark
-                .standbys
-                .iter()
-                .any(|it| it.cluster_id == other.source.cluster_id)
+            && !other.is_etcd()
         {
-            is_split =
-                takes_writes(local, &other).await.unwrap_or(false) && is_primary(&local.mark());
+            let is_standby = |it: &AnnounceRequest| it.cluster_id == other.source.cluster_id;
+            let is_open = match mark.standbys.iter().any(is_standby) {
+                true => takes_writes(local, &other).await,
+                false => (other.call(path::MOVE_STATUS, &()).await)
+                    .map(|it: MoveStatusResponse| it.phase() == MovePhase::Open),
+            };
+            is_split = is_open.unwrap_or(false) && is_primary(&local.mark());
         }
-        let text = "this cluster's standby, or a cluster that it follows now, takes writes too; \
+        let text = "the cluster in --follow, or a cluster that it follows now, takes writes too; \
                     decide which side keeps the clients, and stop the other";
         local.set_concern(Concern::Split, is_split.then(|| text.to_owned()));
     }

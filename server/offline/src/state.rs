@@ -168,7 +168,7 @@ impl State {
 
     /// Whether the cluster takes writes, and a standby could have been promoted in its place.
     pub(crate) fn has_had_standby(&self) -> bool {
-        self.takes_writes() && !self.moving.mark().standbys.is_empty()
+        self.takes_writes() && self.moving.mark().has_had_standby()
     }
 
     /// The name that a member published.

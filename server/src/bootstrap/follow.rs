@@ -74,6 +74,7 @@ pub(super) fn source(config: &ServerConfig, tls: &Tls) -> Option<Source> {
         batch_bytes: BATCH_BYTES,
         backlog_revisions_max: BACKLOG_REVISIONS_MAX,
         request_bytes_max: config.max_request_bytes,
+        requires_auth: config.extended().root_password_file.is_some(),
         admits_more: follow.identity.is_some() && admits_anybody(config),
     })
 }

@@ -247,19 +247,17 @@ async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_t
 }
 
 #[tokio::test]
-async fn a_primarys_hosts_do_not_restore_an_archive_that_other_hosts_have_restored() {
+async fn hosts_do_not_restore_an_archive_that_other_hosts_have_restored() {
     let archive = tempfile::tempdir().unwrap();
-    let (mut source, _, url) = pair_with_archive(archive.path()).await;
+    let flag = format!("--archive=file://{}", archive.path().display());
+    let flags = ["--manage-membership", &flag, "--archive-interval=200ms"];
+    let mut first = Cluster::start(Options::new(1).flags(flags)).await.unwrap();
     wait_object(archive.path(), "/site-").await;
-    lose_disk(&mut source, 0);
-    let flag = format!("--archive={url}");
-    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
-    let mut other = Cluster::prepare(options).unwrap();
-    restore_despite(&mut other, archive.path(), "had a standby").await;
-    wait_logged(&other, "a restore will wait").await;
-    fs::remove_file(wait_object(archive.path(), "/standby").await).unwrap();
-    source.start_all().unwrap();
-    wait_logged(&source, "or to other hosts").await;
+    lose_disk(&mut first, 0);
+    let second = Cluster::start(Options::new(1).flags(flags)).await.unwrap();
+    wait_logged(&second, "read the archive back").await;
+    first.start_all().unwrap();
+    wait_logged(&first, "or to other hosts").await;
 }
 
 #[tokio::test]

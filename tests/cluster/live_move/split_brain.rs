@@ -371,4 +371,30 @@ async fn a_primary_whose_user_could_not_follow_after_a_switchover_says_so() {
         "a user with the role root",
     )
     .await;
+    eventually(&b, "--user=root:secret move rehearse", "the source reports").await;
+}
+
+#[tokio::test]
+async fn a_cluster_with_data_and_no_role_reports_a_primary_in_its_follow() {
+    let (a, _b) = pair(Options::new(1), 1).await;
+    let mut restored = Cluster::start(Options::new(1)).await.unwrap();
+    put(&restored, 0, "k", "v").await;
+    restart(&mut restored, &[&follow(&a)]).await;
+    problem(&restored, "takes writes too").await;
+}
+
+#[tokio::test]
+async fn an_old_primary_counts_as_a_standby_although_it_has_never_called() {
+    let archive = tempfile::tempdir().unwrap();
+    let (a, mut b) = pair(Options::new(1), 1).await;
+    let flag = format!("--archive=file://{}", archive.path().display());
+    restart(&mut b, &[&flag, "--archive-interval=200ms"]).await;
+    wait_archived(&b, put(&a, 0, "k", "v").await).await;
+    force(&b, Verb::Cut).await;
+    wait_object(archive.path(), "/paired.json").await;
+    lose_disk(&mut b, 0);
+    let flags = [&flag, "--manage-membership", "--follow=", "--follow-user="];
+    b.set_flags(0, &flags).unwrap();
+    restore_despite(&mut b, archive.path(), "had a standby").await;
+    assert!(put(&b, 0, "k", "restored").await > 3_000_000_000);
 }

@@ -112,6 +112,8 @@ async fn a_follower_that_must_authenticate_serves_nobody_until_its_source_does()
     wait_readiness(&cluster, 0, "the source has none").await;
     let refusal = ctl(&cluster, "get k --consistency=s").unwrap_err();
     assert!(refusal.contains("the source has none"), "{refusal}");
+    let refusal = ctl(&cluster, "move rehearse").unwrap_err();
+    assert!(refusal.contains("would lock the clients out"), "{refusal}");
 }
 
 async fn wait_readiness(cluster: &Cluster, member: usize, text: &str) {

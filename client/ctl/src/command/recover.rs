@@ -70,6 +70,15 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
     for damage in plan.chosen().iter().flat_map(|report| &report.damage) {
         crate::complain(&format!("damaged: {damage}"));
     }
+    let chosen = plan.chosen().map(|report| &report.directory);
+    for other in plan.reports().filter(|it| Some(&it.directory) != chosen) {
+        for damage in &other.damage {
+            let directory = other.directory.display();
+            crate::complain(&format!(
+                "Note: {directory} is not used, and may be newer: {damage}"
+            ));
+        }
+    }
     let engine = plan.chosen().map_or("", |report| report.engine.as_str());
     let engine = if engine.is_empty() { "auto" } else { engine }.to_owned();
     let founder = target

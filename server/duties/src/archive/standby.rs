@@ -40,17 +40,17 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
         .await
 }
 
-/// In an archive that both sides share, the owner's timeline is soon the standby's. This record
-/// keeps the former primary's hosts from restoring that one, until they have a later timeline.
-/// The leader writes it as soon as it has a standby, because it may be lost before the promotion.
+/// Once these hosts are lost, a standby or a restore on other hosts may take the archive over. This
+/// record keeps them from restoring that owner's timeline beside it when they return.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    let (moving, timeline) = (worker.member.moving.mark(), timeline.clone());
-    let is_paired = !moving.standbys.is_empty() || moving.was_standby();
-    let sites = worker.archive.sites.clone();
+    let (sites, timeline) = (worker.archive.sites.clone(), timeline.clone());
+    let moving = worker.member.moving.mark();
+    // A standby that has never opened leaves no writes behind.
+    let has_opened = !moving.follows() || moving.was_standby() || !moving.standbys.is_empty();
     let note = move |_| {
         for site in sites {
             let last = timeline.last_of_site(site)?;
-            if last.map_or(is_paired, |id| id != timeline.id()) {
+            if last.map_or(has_opened, |id| id != timeline.id()) {
                 timeline.write_site(site)?;
             }
         }

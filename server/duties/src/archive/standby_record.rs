@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::{Error, Timeline};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{notes::Standing, ownership, worker::Worker};
 
@@ -31,9 +31,10 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     loop {
         worker.settled_chain().await;
         let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());
+        let cuts_count = mark.cuts_count;
         let update = move |_| {
             // A promoted standby's source is its own primary.
-            if !mark.standbys.is_empty() || !mark.was_standby() && record.is_inherited(&timeline)? {
+            if mark.has_had_standby() || !mark.was_standby() && record.is_inherited(&timeline)? {
                 record.update(&timeline, now)?;
             }
             Ok(record)
@@ -48,10 +49,13 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                 );
             }
         }
-        let heard = timeout(ownership::period(worker), member.moving.standby_heard());
-        if heard.await.is_ok() {
-            record.hear(Instant::now());
+        tokio::select! {
+            biased;
+            () = member.moving.standby_heard() => {}
+            () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {}
+            () = sleep(ownership::period(worker)) => continue,
         }
+        record.hear(Instant::now());
     }
 }
 

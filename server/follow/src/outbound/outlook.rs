@@ -134,8 +134,8 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
         }
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
         0 => {
+            tracing::warn!("--way-back has run out, so the way back to etcd closes");
             session.commit(MoveStep::Close(String::new())).await?;
-            tracing::warn!("--way-back has run out, so the way back to etcd is closed");
         }
         left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {
             tracing::warn!(

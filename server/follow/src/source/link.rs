@@ -51,6 +51,8 @@ pub struct Source {
     pub request_bytes_max: usize,
     /// This member shows the source a certificate, but serves other hosts that have none.
     pub admits_more: bool,
+    /// This member serves no keys while authentication is off.
+    pub requires_auth: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -322,9 +324,7 @@ impl Link {
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
             match connection.was_closed(&error) {
-                true => connection.not_sent(
-                    "it closed the connection; check the scheme, the port and --follow-cert",
-                ),
+                true => Error::Closed(connection.endpoint.clone()),
                 false => error,
             }
         })?;
@@ -336,10 +336,7 @@ impl Link {
         connection.is_leader = status.leader == header.member_id;
         connection.version = status.version;
         if header.cluster_id == self.own_cluster_id {
-            return Err(connection.not_sent(
-                "it has this cluster's id; correct --follow, or create this cluster with \
-                 another --initial-cluster-token",
-            ));
+            return Err(Error::OwnCluster(connection.endpoint));
         }
         Ok((connection, !status.is_learner && status.leader != 0))
     }

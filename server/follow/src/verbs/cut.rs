@@ -107,11 +107,12 @@ impl Verb {
     fn check_primary(&mut self, status: &MoveStatusResponse) {
         // As a standby, the source would no longer look for its own former primary.
         let has_third = ![0, self.local.cluster_id].contains(&status.source_cluster_id);
-        if has_third && status.source_kind() == SourceKind::Quoin && !status.problem.is_empty() {
-            self.note(
-                Kind::Obstacle,
-                format!("the source reports: {}", status.problem),
-            );
+        if !status.problem.is_empty() {
+            let kind = match has_third && status.source_kind() == SourceKind::Quoin {
+                true => Kind::Obstacle,
+                false => Kind::Warning,
+            };
+            self.note(kind, format!("the source reports: {}", status.problem));
         }
         if status.phase() != MovePhase::Open {
             self.note(

@@ -132,6 +132,7 @@ impl Scene {
             backlog_revisions_max: 1000,
             request_bytes_max: 1 << 20,
             admits_more: false,
+            requires_auth: false,
         });
         let scribe = Scribe {
             name: name.to_owned(),

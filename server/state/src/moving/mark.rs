@@ -100,6 +100,12 @@ impl MoveMark {
         self.cuts_count > 0 && !self.is_of_etcd()
     }
 
+    /// Whether another cluster could be promoted in this one's place. After a switchover the old
+    /// primary could, even if it has never called.
+    pub fn has_had_standby(&self) -> bool {
+        !self.standbys.is_empty() || self.was_standby() && !self.is_promoted
+    }
+
     /// Whether the rollback window is open.
     pub fn has_way_back(&self) -> bool {
         self.way_back_until != 0

@@ -130,6 +130,7 @@ impl Dialer {
             backlog_revisions_max: random.pick(&[2, 20, 20_000]).unwrap_or(2),
             request_bytes_max: 1 << 20,
             admits_more: false,
+            requires_auth: false,
         }
     }
 
