@@ -294,8 +294,8 @@ impl Local {
         (self.figures).send_modify(|it| it.users_current_at = it.users_current_at.max(Some(at)));
     }
 
-    /// The rest of the rollback window. Its closing is final, so a wall clock that jumps ahead after
-    /// this member's first call does not shorten it.
+    /// The rest of the rollback window. Its closing is final, so a wall clock that jumps ahead
+    /// after this member's first call does not shorten it.
     pub(crate) fn window_left(&self) -> Duration {
         let (until, now) = (self.mark().way_back_until, Instant::now());
         let left = u64::try_from(until.saturating_sub(unix_milliseconds())).unwrap_or(0);

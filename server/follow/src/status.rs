@@ -8,6 +8,8 @@ use crate::{inbound::old_copy, notes::Note, release};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
+const DRILL: &str = "this cluster was promoted without --follow, as in a drill, and lacks the \
+    source's writes since; point the clients at it only if the source and its archive are lost";
 const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
     restores its archive; name it in --follow, or dismantle it and run `quoinctl move finish`";
 
@@ -172,10 +174,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         (Open, SourceKind::Etcd) if has_source => {
             "stop etcd, and remove --follow at the members' next restart"
         }
-        (Open, SourceKind::Quoin) if release::is_drill(local) => {
-            "this cluster was promoted without --follow, as in a drill, and lacks the source's \
-             writes since; point the clients at it only if the source and its archive are lost"
-        }
+        (Open, SourceKind::Quoin) if release::is_drill(local) => DRILL,
         (Open, SourceKind::Quoin) if mark.is_promoted && release::is_settled(local) => {
             "point the clients at this cluster; the old source can follow it from empty data \
              directories"
