@@ -6,9 +6,9 @@
 //!
 //! In between, openraft compares candidates with the last entry of the old log. That is safe:
 //! the member has acknowledged nothing beyond that entry, so it votes like one that has not
-//! received the snapshot yet. Append streams wait meanwhile, because a new leader that saw the
-//! old log would send a second snapshot. After a crash in between, the start moves the log up
-//! to the state (`LogStore::agree_with`).
+//! received the snapshot yet. It does not campaign. Append streams wait, because a new leader that
+//! saw the old log would send a second snapshot. After a crash in between, the start moves the log
+//! up to the state (`LogStore::agree_with`).
 //!
 //! A snapshot is acknowledged only when openraft accepts an empty append behind its last
 //! entry. openraft answers that once the sender's vote and the log are durable, also where

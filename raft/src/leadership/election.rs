@@ -133,7 +133,9 @@ impl<S: StateMachine> Timer<'_, S> {
                      everything that is in the log here"
                 );
             }
-            if core.shared.stands() || is_last_resort {
+            // The log lacks the snapshot's entries until the install ends. Voters on old volumes
+            // would elect it all the same, and it would then write other entries in their place.
+            if (core.shared.stands() || is_last_resort) && !core.stages.is_installing() {
                 start_pre_vote(core, vote).await;
             }
             let (_, round) = self.turns(vote);

@@ -85,9 +85,13 @@ impl Stages {
         Pause(&self.are_appends_paused)
     }
 
+    pub(crate) fn is_installing(&self) -> bool {
+        *self.are_appends_paused.borrow()
+    }
+
     /// Resolves at once unless a snapshot is being installed. Cancel safe.
     pub(crate) async fn appends_allowed(&self) {
-        if *self.are_appends_paused.borrow() {
+        if self.is_installing() {
             let mut paused = self.are_appends_paused.subscribe();
             // The sender lives as long as `self`.
             let _ = paused.wait_for(|is_paused| !*is_paused).await;

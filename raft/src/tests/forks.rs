@@ -213,8 +213,9 @@ async fn a_follower_remembers_a_fork_that_only_its_lost_leader_could_prove() {
     accident.assert_both_are_kept(survivors).await;
 }
 
-#[tokio::test]
-async fn entries_that_have_waited_behind_a_snapshot_of_another_history_are_refused() {
+/// Both copies run, and the second is held while it installs the stopped survivor's snapshot.
+/// Only the copy `candidate` stands for election.
+async fn installing_on_a_copy(candidate: usize) -> (Accident, Held) {
     let mut accident = Accident::prepare(3, purging).await;
     until(|| {
         accident.cluster.members[2]
@@ -228,13 +229,32 @@ async fn entries_that_have_waited_behind_a_snapshot_of_another_history_are_refus
     accident.stop(0..3).await;
     let copies = std::mem::take(&mut accident.copies);
     accident.cluster.members.splice(0..2, copies);
-    accident.cluster.members[1].config.stands = false;
+    accident.cluster.members[1 - candidate].config.stands = false;
     let held = Held(accident.cluster.members[1].disk.clone());
     held.0.holds_installs.store(true, Ordering::Release);
     accident.start(1..3).await;
     until(|| held.0.gate.is_reached.load(Ordering::Acquire)).await;
     accident.stop(2..3).await;
     accident.start(0..1).await;
+    (accident, held)
+}
+
+#[tokio::test]
+async fn a_copy_does_not_lead_with_the_log_that_its_snapshot_replaces() {
+    let (accident, held) = installing_on_a_copy(1).await;
+    let members = &accident.cluster.members;
+    let term = members[1].node().status().term;
+    tokio::time::sleep(members[1].config.election_timeout * 3).await;
+    assert_eq!(members[1].node().status().term, term);
+    drop(held);
+    assert_eq!(accident.cluster.leader().await, 1);
+    assert_eq!(members[0].read("k").await.unwrap(), "today");
+    accident.cluster.stop().await;
+}
+
+#[tokio::test]
+async fn entries_that_have_waited_behind_a_snapshot_of_another_history_are_refused() {
+    let (accident, held) = installing_on_a_copy(0).await;
     let [leader, installer] = [0, 1].map(|it| accident.cluster.members[it].node().clone());
     until(|| installer.status().leader == Some(leader.status().member_id)).await;
     // The leader's first entry waits behind the install, and so does this read.
