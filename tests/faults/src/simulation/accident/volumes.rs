@@ -51,7 +51,10 @@ impl Estate {
         self.record.tell(|| format!("{victims:?} are rolled back"));
         for (volume, snapshot) in snapshots {
             self.attach(volume, snapshot);
-            self.census.lock().cluster_of(volume).rolled_back_quorum = Some(quorum);
+            let mut census = self.census.lock();
+            let cluster = census.cluster_of(volume);
+            cluster.rolled_back_quorum = Some(quorum);
+            cluster.rollbacks_count += 1;
         }
         match self.random.below(3) {
             0 => self.disable(survivors),

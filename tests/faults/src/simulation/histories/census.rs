@@ -27,6 +27,8 @@ pub(crate) struct Cluster {
     pub(crate) answered: WriteId,
     /// Once volumes were rolled back: the size of a quorum. Its members may have forked since.
     pub(crate) rolled_back_quorum: Option<usize>,
+    /// Counts the volumes that were rolled back.
+    pub(crate) rollbacks_count: u32,
     /// It has no claim to the archive.
     pub(crate) is_drill: bool,
 }
@@ -116,10 +118,11 @@ impl Census {
         let lacks = |write: &WriteId| !self.tree.has(state, *write);
         let cluster = &mut self.clusters[floor.number];
         // After a rollback, Raft cannot keep a write in service that only a minority knows of.
-        let is_stale = match (cluster.rolled_back_quorum, floor.cluster.rolled_back_quorum) {
-            (_, Some(quorum)) => floor.of_peers.iter().filter(|it| lacks(it)).count() >= quorum,
-            (Some(_), None) => false,
-            (None, None) => lacks(&floor.cluster.answered),
+        let is_stale = match floor.cluster.rolled_back_quorum {
+            // The floor counts writes that the accident has taken from their volumes since.
+            _ if cluster.rollbacks_count != floor.cluster.rollbacks_count => false,
+            Some(quorum) => floor.of_peers.iter().filter(|it| lacks(it)).count() >= quorum,
+            None => lacks(&floor.cluster.answered),
         };
         if is_stale || lacks(&floor.own) {
             return Err(format!(
