@@ -291,7 +291,9 @@ async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls
         .await
         .unwrap();
     arm(&third, "move-before-open", "pause").await;
-    let _cut = spawn(&third, "move cut --yes");
+    // That report is an obstacle to the cut.
+    wait_reported_open(&standby).await;
+    let _cut = spawn(&third, "move cut --yes --force");
     crate::managed::wait_logged(&standby, "Fenced").await;
     let request = quoin_proto::etcdserverpb::MemberListRequest { linearizable: true };
     let probed = standby
