@@ -7,6 +7,12 @@ use tonic::Status;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// A recovery gives the cluster a new id. Its standby then seems to follow a third cluster, and
+/// only the operator knows whether the old members still run.
+pub(crate) const SPLIT_ADVICE: &str = "decide which side keeps the clients, and stop the other. \
+    If it only follows this cluster's lost members from before a recovery, save its snapshot, and \
+    start it again from empty data directories";
+
 /// A failure of the leader's work. The operator reads these texts in `quoinctl move status`.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's text describes it")]
@@ -41,8 +47,9 @@ pub enum Error {
     Denied { endpoint: String, reason: String },
     #[error(
         "{endpoint} belongs to cluster {found:x}, not to the source; correct --follow. If \
-         the source was recovered there, this cluster may have its last writes: promote it, or \
-         save its snapshot before you start it again from empty data directories"
+         the source was recovered there, this cluster may have its last writes: promote it if \
+         no client has written there since; otherwise save its snapshot, and start it again from \
+         empty data directories"
     )]
     OtherCluster { endpoint: String, found: u64 },
     #[error("no member of the source answers: {0}")]
@@ -125,7 +132,7 @@ pub enum Error {
     Refounded,
     #[error(
         "the old source is not deposed, so it, or the cluster that it follows, takes writes \
-         too; decide which side keeps the clients, and stop the other"
+         too; {SPLIT_ADVICE}"
     )]
     NotDeposed,
     #[error(

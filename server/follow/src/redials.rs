@@ -26,18 +26,20 @@ pub(crate) async fn run(local: &Local) {
         let awaits_switchover =
             mark.phase() == MovePhase::Open && !mark.has_way_back() && !mark.standbys.is_empty();
         let errors = match local.needs_source() || awaits_switchover {
-            true => link.redial().await,
+            true => link.redial(local.needs_source()).await,
             false => Vec::new(),
         };
+        // After a migration or a failover, the flag may still name a source that is dismantled.
+        let names_standby = !mark.is_of_etcd() && !mark.is_promoted
+            || (mark.standbys.iter()).any(|it| it.cluster_id == link.greeted_cluster_id());
         let counts = |error: &&Error| match awaits_switchover {
-            // A standby that is down is no problem of its primary's.
-            true => matches!(
-                error,
+            true => match error {
                 Error::Denied { .. }
-                    | Error::Handshake { .. }
-                    | Error::Closed(_)
-                    | Error::OwnCluster(_)
-            ),
+                | Error::Handshake { .. }
+                | Error::Closed(_)
+                | Error::OwnCluster(_) => true,
+                _ => names_standby,
+            },
             // The leader reports a source that is lost for all. A fenced etcd is never current.
             false => mark.has_way_back() || current_at > failed_at,
         };

@@ -7,7 +7,7 @@ use quoin_proto::reason::Reason;
 use quoin_state::moving::MoveMark;
 use tokio::time::sleep;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SPLIT_ADVICE};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, path};
 use crate::{inbound::is_restored_source, notes::Note, session::Session};
@@ -45,18 +45,22 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
         if let Ok(link) = local.link()
             && let Ok(other) = link.shared().await
             && !other.is_etcd()
+            && let Ok(status) = other.call(path::MOVE_STATUS, &()).await
         {
             let is_standby = |it: &AnnounceRequest| it.cluster_id == other.source.cluster_id;
             let is_open = match mark.standbys.iter().any(is_standby) {
-                true => takes_writes(local, &other).await,
-                false => (other.call(path::MOVE_STATUS, &()).await)
-                    .map(|it: MoveStatusResponse| it.phase() == MovePhase::Open),
+                true => takes_writes(local, &status),
+                false => status.phase() == MovePhase::Open,
             };
-            is_split = is_open.unwrap_or(false) && is_primary(&local.mark());
+            is_split = is_open && is_primary(&local.mark());
         }
-        let text = "the cluster in --follow, or a cluster that it follows now, takes writes too; \
-                    decide which side keeps the clients, and stop the other";
-        local.set_concern(Concern::Split, is_split.then(|| text.to_owned()));
+        let text = || {
+            format!(
+                "the cluster in --follow, or a cluster that it follows now, takes writes too; \
+                 {SPLIT_ADVICE}"
+            )
+        };
+        local.set_concern(Concern::Split, is_split.then(text));
     }
 }
 
@@ -70,7 +74,7 @@ async fn release(session: &Session) -> Result<()> {
         if !is_drill(session) {
             session.announce(&source).await?;
         }
-        takes_writes(session, &source).await
+        check_source(session, &source).await
     };
     let announced = announced.await;
     let is_heard = announced.is_ok();
@@ -85,7 +89,7 @@ async fn release(session: &Session) -> Result<()> {
             };
             let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
                 || cluster.source.cluster_id != session.mark().source.cluster_id;
-            match takes_writes(session, &cluster).await {
+            match check_source(session, &cluster).await {
                 Ok(true) => !(is_replaced && depose_restored(session, &cluster).await?),
                 // It is deposed, or was emptied to become a standby.
                 Ok(false) if is_replaced => false,
@@ -123,7 +127,7 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
 async fn may_be_open(local: &Local) -> Result<bool> {
     let link = local.link()?;
     match link.source_or_successor().await {
-        Ok(cluster) => takes_writes(local, &cluster).await,
+        Ok(cluster) => check_source(local, &cluster).await,
         Err(_) => {
             local.set_concern(Concern::Overtaken, None);
             Ok(is_failover(local) && link.is_answered().await)
@@ -131,19 +135,24 @@ async fn may_be_open(local: &Local) -> Result<bool> {
     }
 }
 
-/// Whether `cluster` takes writes, or gets them from a third one.
-async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
-    use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
-    let status: MoveStatusResponse = cluster.call(path::MOVE_STATUS, &()).await?;
+/// Reports an old source that is ahead, and returns whether it takes writes.
+async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
+    let status = source.call(path::MOVE_STATUS, &()).await?;
     report_later_revisions(local, &status);
+    Ok(takes_writes(local, &status))
+}
+
+/// Whether the cluster with `status` takes writes, or gets them from a third one.
+fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
+    use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let (followed, mark) = (status.source_cluster_id, local.mark());
     let follows_us = [0, local.cluster_id].contains(&followed)
         || mark.standbys.iter().any(|it| it.cluster_id == followed);
-    Ok(match status.phase() {
+    match status.phase() {
         MovePhase::None | Open | Returning => true,
         Seeding | Following | Cutting => !follows_us,
         Fenced | Deposed => false,
-    })
+    }
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.

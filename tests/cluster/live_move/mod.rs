@@ -4,6 +4,7 @@ mod etcd;
 mod fail_closed;
 mod manual;
 mod promotion;
+mod redials;
 mod rollback;
 mod snapshots;
 mod split_brain;

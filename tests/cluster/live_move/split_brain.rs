@@ -4,19 +4,15 @@ use std::{fs, process::Command};
 
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{certificates::Authority, http, moving};
+use quoin_tests::moving;
 
 use super::promotion::{pair_with_archive, restore_despite, wait_object};
 use super::support::{
-    assert_same, ctl, eventually, fill, force, pair, problem, restart, wait_serving,
+    assert_same, ctl, eventually, fill, follow, force, pair, problem, restart, wait_serving,
 };
 use crate::client_tls::{command, finish};
 use crate::managed::{lose_disk, wait_archived, wait_logged};
 use crate::support::{get, put};
-
-fn follow(source: &Cluster) -> String {
-    format!("--follow={}", source.url(0))
-}
 
 async fn standby_of(source: &Cluster) -> Cluster {
     let started = moving::start_follower(Options::new(1), &source.urls()).await;
@@ -276,25 +272,6 @@ async fn finishing_a_migration_does_not_hide_an_etcd_without_a_fence() {
     problem(&quoin, "is not fenced").await;
     let told = ctl(&quoin, "move finish --yes").unwrap();
     assert!(told.contains("is not fenced"), "{told}");
-}
-
-#[tokio::test]
-async fn a_member_that_could_not_follow_after_an_election_is_named() {
-    let (a, mut b) = pair(Options::new(1), 3).await;
-    let (member, folder) = (
-        (b.wait_leader().await.unwrap() + 1) % 3,
-        tempfile::tempdir().unwrap(),
-    );
-    b.terminate(member).await.unwrap();
-    let flag = follow(&a).replace("http:", "https:");
-    let authority = Authority::new(folder.path(), "source").unwrap();
-    let trust = format!("--follow-cacert={}", authority.certificate.display());
-    b.set_flags(member, &[&flag, &trust]).unwrap();
-    b.start_member(member).unwrap();
-    problem(&b, "cannot make a new connection").await;
-    let port = b.member(member).unwrap().client_port;
-    let (_, metrics) = http::get(port, "/metrics").await.unwrap();
-    assert!(metrics.contains(r#"expiry_days{kind="trusted-ca",side="follow"}"#));
 }
 
 #[tokio::test]

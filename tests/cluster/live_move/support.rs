@@ -148,3 +148,7 @@ pub(super) async fn fill(cluster: &Cluster, prefix: &str, count: u64) -> i64 {
     }
     revision(cluster, 0).await
 }
+
+pub(super) fn follow(source: &Cluster) -> String {
+    format!("--follow={}", source.url(0))
+}

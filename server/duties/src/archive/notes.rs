@@ -4,6 +4,7 @@
 use quoin_archive::Parent;
 use quoin_proto::quoinpb::command::Request;
 use quoin_state::cluster::archive_note;
+pub(super) use quoin_state::cluster::archive_note::Standing;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{archivist::Archivist, error::Error};
@@ -11,22 +12,6 @@ use super::{archivist::Archivist, error::Error};
 /// A value with a slot of its own, which one task of the leader writes.
 pub(super) trait Note: Default + PartialEq + Serialize + DeserializeOwned {
     const SLOT: u64;
-}
-
-/// The cluster's relation to the archive's owner.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Standing {
-    /// No leader has looked since the timeline got its first base.
-    #[default]
-    Unknown,
-    /// An unattended restore takes this cluster's timeline.
-    Owner,
-    /// It is the owner, but another cluster uploads or has taken its writes over. So a restore
-    /// would need an operator.
-    Shared,
-    /// The archive has another owner, or none.
-    Guest,
 }
 
 /// The outcome of the checks that the archive restores.
@@ -66,12 +51,6 @@ impl Note for Retention {
 /// The cluster's timeline before this one.
 impl Note for Option<Parent> {
     const SLOT: u64 = archive_note::PARENT_SLOT;
-}
-
-impl Standing {
-    pub(super) fn is_owner(self) -> bool {
-        matches!(self, Self::Owner | Self::Shared)
-    }
 }
 
 impl Archivist {

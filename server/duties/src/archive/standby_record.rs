@@ -13,6 +13,8 @@ use super::{notes::Standing, ownership, worker::Worker};
 /// Twelve of a standby's announcements. After that the archive is the newer copy, and a dismantled
 /// standby must not hold up restores for ever.
 const SILENCE_MAX: Duration = Duration::from_secs(3600);
+/// An unreachable archive delays its first look for any time, so the wait must not cost each write.
+const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// What one leader has heard of its standbys. A later leader counts the silence anew.
 #[derive(Clone, Copy, Debug)]
@@ -26,8 +28,9 @@ struct StandbyRecord {
 pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let (member, mut record) = (&worker.member, StandbyRecord::new(Instant::now()));
     // The first look at the owner records the timeline's source.
-    let has_looked = || member.note::<Standing>(timeline.id()) != Standing::Unknown;
-    member.applied.wait_until(has_looked).await;
+    while member.note::<Standing>(timeline.id()) == Standing::Unknown {
+        sleep(LOOK_PAUSE).await;
+    }
     loop {
         worker.settled_chain().await;
         let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());

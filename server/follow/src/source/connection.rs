@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use prost::Message;
 use quoin_base::config::FollowLogin;
-use quoin_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use quoin_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use quoin_state::moving::SourceId;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use super::calls::path;
 use super::wire::{Call, Replies, Wire, WireError};
 use crate::error::{Error, Result};
 
@@ -57,6 +58,8 @@ pub(super) struct Account {
     token: tokio::sync::Mutex<Option<Arc<str>>>,
     /// When and why the source last refused the password.
     refusal: parking_lot::Mutex<Option<(Instant, String)>>,
+    /// The source's auth revision at which it has last accepted the password in a check.
+    checked_revision: tokio::sync::Mutex<u64>,
 }
 
 impl Account {
@@ -65,6 +68,7 @@ impl Account {
             login,
             token: None.into(),
             refusal: None.into(),
+            checked_revision: 0.into(),
         }
     }
 }
@@ -216,36 +220,58 @@ impl Connection {
     ) -> Result<Option<Arc<str>>> {
         let mut token = self.account.token.lock().await;
         if *token == refused {
-            if let Some((at, reason)) = self.account.refusal.lock().clone()
-                && at.elapsed() < LOGIN_PAUSE
-            {
-                return Err(Error::Denied {
-                    endpoint: self.endpoint.clone(),
-                    reason,
-                });
-            }
-            let request = AuthenticateRequest {
-                name: login.user.clone(),
-                password: login.password.clone(),
-            };
-            let call = Call {
-                path: AUTHENTICATE,
-                message: request.encode_to_vec().into(),
-                token: None,
-            };
-            *token = match self.send(call).await {
-                Ok((reply, _)) => Some(AuthenticateResponse::decode(reply)?.token.into()),
-                Err(error) if error.says(AUTH_IS_OFF) => None,
-                Err(Error::Call { endpoint, status }) if status.code() == Code::InvalidArgument => {
-                    let reason = status.message().to_owned();
-                    *self.account.refusal.lock() = Some((Instant::now(), reason.clone()));
-                    return Err(Error::Denied { endpoint, reason });
-                }
-                Err(Error::Call { status, .. }) => return Err(self.not_sent(status.message())),
-                Err(error) => return Err(error),
-            };
+            *token = self.authenticate(login).await?;
         }
         Ok(token.clone())
+    }
+
+    /// Fails with `Denied` if this member could not open a feed after its next start.
+    pub(super) async fn check_login(&self) -> Result<()> {
+        // Any user may ask for the status, but the feed needs the role root, as this call does.
+        self.call::<()>(path::ROLE_LIST, &()).await?;
+        let Some(login) = &self.account.login else {
+            return Ok(());
+        };
+        // A JWT outlives its password, which changes only with the auth revision.
+        let status: AuthStatusResponse = self.call(path::AUTH_STATUS, &()).await?;
+        let mut checked = self.account.checked_revision.lock().await;
+        if status.enabled && *checked != status.auth_revision {
+            self.timed(CALL_TIMEOUT, self.authenticate(login)).await?;
+            *checked = status.auth_revision;
+        }
+        Ok(())
+    }
+
+    /// A new token; `None` if the source has no authentication.
+    async fn authenticate(&self, login: &FollowLogin) -> Result<Option<Arc<str>>> {
+        if let Some((at, reason)) = self.account.refusal.lock().clone()
+            && at.elapsed() < LOGIN_PAUSE
+        {
+            return Err(Error::Denied {
+                endpoint: self.endpoint.clone(),
+                reason,
+            });
+        }
+        let request = AuthenticateRequest {
+            name: login.user.clone(),
+            password: login.password.clone(),
+        };
+        let call = Call {
+            path: AUTHENTICATE,
+            message: request.encode_to_vec().into(),
+            token: None,
+        };
+        match self.send(call).await {
+            Ok((reply, _)) => Ok(Some(AuthenticateResponse::decode(reply)?.token.into())),
+            Err(error) if error.says(AUTH_IS_OFF) => Ok(None),
+            Err(Error::Call { endpoint, status }) if status.code() == Code::InvalidArgument => {
+                let reason = status.message().to_owned();
+                *self.account.refusal.lock() = Some((Instant::now(), reason.clone()));
+                Err(Error::Denied { endpoint, reason })
+            }
+            Err(Error::Call { status, .. }) => Err(self.not_sent(status.message())),
+            Err(error) => Err(error),
+        }
     }
 
     pub(super) fn not_sent(&self, reason: &str) -> Error {

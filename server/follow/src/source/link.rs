@@ -78,6 +78,8 @@ pub(crate) struct Link {
     avoided_id: AtomicU64,
     /// The highest revision with which any cluster has answered a greeting.
     greeted_revision: AtomicI64,
+    /// The cluster that has answered the last greeting; else 0.
+    greeted_cluster_id: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +102,7 @@ impl Link {
             unreachable_since: None.into(),
             avoided_id: 0.into(),
             greeted_revision: 0.into(),
+            greeted_cluster_id: 0.into(),
         }
     }
 
@@ -114,6 +117,10 @@ impl Link {
 
     pub(crate) fn greeted_revision(&self) -> i64 {
         self.greeted_revision.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn greeted_cluster_id(&self) -> u64 {
+        self.greeted_cluster_id.load(Ordering::Relaxed)
     }
 
     /// The connection for short calls.
@@ -252,14 +259,17 @@ impl Link {
     }
 
     /// The failures of new connections to the members, if most fail. A minority may just be down.
-    pub(crate) async fn redial(&self) -> Vec<Error> {
+    /// Unless `needs_source`, any other cluster will do: a rebuilt standby has a new id.
+    pub(crate) async fn redial(&self, needs_source: bool) -> Vec<Error> {
         let redial = async |position| {
-            let connection = self.dial_at(position).await.1?;
+            let connection = match needs_source {
+                true => self.dial_at(position).await.1?,
+                false => self.greet(position).await?.0,
+            };
             if connection.is_etcd() {
                 return Ok(());
             }
-            // Any user may ask for the status, but the feed needs the role root, as this call does.
-            match connection.call::<()>(path::ROLE_LIST, &()).await {
+            match connection.check_login().await {
                 Err(error @ Error::Denied { .. }) => Err(error),
                 _ => Ok(()),
             }
@@ -328,9 +338,9 @@ impl Link {
                 false => error,
             }
         })?;
-        let revision = status.header.unwrap_or_default().revision;
-        self.greeted_revision.fetch_max(revision, Ordering::Relaxed);
         let header = status.header.unwrap_or_default();
+        (self.greeted_revision).fetch_max(header.revision, Ordering::Relaxed);
+        (self.greeted_cluster_id).store(header.cluster_id, Ordering::Relaxed);
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);
         connection.is_leader = status.leader == header.member_id;

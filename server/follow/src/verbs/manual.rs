@@ -2,8 +2,8 @@
 
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
-use quoin_state::cluster::{ArchiveMark, archive_note};
-use quoin_state::moving::MoveStep;
+use quoin_state::cluster::{ArchiveMark, archive_note, archive_note::Standing};
+use quoin_state::moving::{MoveStep, PROMOTION_BUMP, PROMOTION_BUMP_MAX};
 use quoin_store::etcd_file::Provenance;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -12,9 +12,6 @@ use crate::error::{Error, Result};
 use crate::inbound::{is_restored_source, old_copy};
 use crate::member::{Figures, step};
 use crate::{notes::Note, release, source::Prefer};
-
-/// More revisions than a source makes in a day at 10,000 a second.
-const BUMP_REVISION: u32 = 1_000_000_000;
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,8 +53,8 @@ impl Verb {
         }
         let has_forked = self.note_fork();
         let bump = match self.request.bump_revision {
-            0 if has_forked => 2 * BUMP_REVISION,
-            0 => BUMP_REVISION,
+            0 if has_forked => PROMOTION_BUMP_MAX,
+            0 => PROMOTION_BUMP,
             given => given,
         };
         let bump = bump
@@ -106,7 +103,7 @@ impl Verb {
         let local = &self.local;
         let timeline = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
         let is_recovered = Provenance::source_of(&local.backend.read()).is_some();
-        let has_forked = archive_note::is_guest(&local.cluster, &timeline)
+        let has_forked = Standing::read(&local.cluster, &timeline) == Standing::Guest
             && (is_recovered || archive_note::has_parent(&local.cluster, &timeline));
         if has_forked {
             let text = "this cluster's archive may have writes that its volumes lack; if \

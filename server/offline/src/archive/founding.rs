@@ -17,7 +17,7 @@ use crate::{Changes, EtcdError, OfflineError};
 /// Revisions that a restore skips: more than a week of 1,500 writes a second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 /// The most that a standby's promotion skips by default.
-pub(crate) const PROMOTION_BUMP_MAX: i64 = 2 * REVISION_BUMP;
+pub(crate) const PROMOTION_BUMP_MAX: i64 = quoin_state::moving::PROMOTION_BUMP_MAX as i64;
 
 /// A reason why the founder cannot restore.
 #[derive(Debug, thiserror::Error)]

@@ -6,6 +6,11 @@ use quoin_store::mvcc::change_set::{Change, Row};
 
 use super::{mark::SourceId, part::Part};
 
+/// Revisions that a promotion skips by default: more than a day of 10,000 writes a second.
+pub const PROMOTION_BUMP: u32 = 1_000_000_000;
+/// The default of a standby that may have been promoted before. A restored primary must pass it.
+pub const PROMOTION_BUMP_MAX: u32 = 2 * PROMOTION_BUMP;
+
 /// One step, with the conditions under which it is void.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MoveCommand {

@@ -9,6 +9,7 @@ mod mark;
 mod part;
 
 pub use command::{Announcement, Batch, Deletion, MoveCommand, MoveStep, Opening, Rows, Seeding};
+pub use command::{PROMOTION_BUMP, PROMOTION_BUMP_MAX};
 pub use handle::Moving;
 pub use mark::{MoveMark, SourceId};
 pub use part::Part;

@@ -87,7 +87,10 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
     };
     if reply.is_done && !is_json {
-        reply.findings.retain(|finding| !shown.contains(finding));
+        // The age of a standby's copy has grown since the preview, which is no news.
+        let gist = |text: &str| text.split("last seen current").next().map(str::to_owned);
+        let shown = Vec::from_iter(shown.iter().map(|it| (it.kind, gist(&it.text))));
+        (reply.findings).retain(|it| !shown.contains(&(it.kind, gist(&it.text))));
     }
     conclude(is_json, verb, &reply)
 }

@@ -3,6 +3,7 @@
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{MovePhase, TopRequest};
 
+use super::problems::move_phase;
 use super::survey::{Answer, Survey};
 use crate::{output::plain, unit};
 
@@ -45,10 +46,9 @@ pub(super) fn advice(survey: &Survey) -> String {
         none if none.is_empty() => "On Quoin, 'quoinctl top' shows what takes the room".to_owned(),
         some => format!("The largest prefixes, with their history, are {some}"),
     };
-    let following = Some(f64::from(MovePhase::Following as i32));
     if survey
         .answers()
-        .any(|it| it.metrics.value("quoin_move_phase") == following)
+        .any(|it| move_phase(&it.metrics) == Some(MovePhase::Following))
     {
         return format!(
             "raise --quota-backend-bytes, or make room at the cluster that this one follows and \

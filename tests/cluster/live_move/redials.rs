@@ -1,0 +1,56 @@
+//! Faults that would show only at the next election or switchover are reported before.
+
+use quoin_tests::cluster::Options;
+use quoin_tests::{certificates::Authority, http, moving};
+
+use super::support::{ctl, eventually, follow, pair, problem, restart};
+use crate::client_tls::{command, finish};
+
+#[tokio::test]
+async fn a_member_that_could_not_follow_after_an_election_is_named() {
+    let (a, mut b) = pair(Options::new(1), 3).await;
+    let (member, folder) = (
+        (b.wait_leader().await.unwrap() + 1) % 3,
+        tempfile::tempdir().unwrap(),
+    );
+    b.terminate(member).await.unwrap();
+    let flag = follow(&a).replace("http:", "https:");
+    let authority = Authority::new(folder.path(), "source").unwrap();
+    let trust = format!("--follow-cacert={}", authority.certificate.display());
+    b.set_flags(member, &[&flag, &trust]).unwrap();
+    b.start_member(member).unwrap();
+    problem(&b, "cannot make a new connection").await;
+    let port = b.member(member).unwrap().client_port;
+    let (_, metrics) = http::get(port, "/metrics").await.unwrap();
+    assert!(metrics.contains(r#"expiry_days{kind="trusted-ca",side="follow"}"#));
+}
+
+#[tokio::test]
+async fn a_primary_reports_a_standby_that_it_cannot_reach_until_it_is_back() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut a, &[&follow(&b)]).await;
+    b.kill_all().unwrap();
+    problem(&a, "cannot make a new connection").await;
+    b.start_all().unwrap();
+    let is_well = moving::wait_status(&a, "no problem", |it| it.problem.is_empty());
+    is_well.await.unwrap();
+}
+
+#[tokio::test]
+async fn an_outdated_password_is_reported_while_its_jwt_still_works() {
+    let secret = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/jwt/secret");
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={secret},ttl=1h");
+    let (a, mut b) = pair(Options::new(1).flags([jwt]), 1).await;
+    ctl(&a, "user add root:secret").unwrap();
+    ctl(&a, "auth enable").unwrap();
+    b.terminate(0).await.unwrap();
+    b.start_all().unwrap();
+    ctl(&a, "--user=root:secret put k copied").unwrap();
+    eventually(&b, "--user=root:secret get k --consistency=s", "copied").await;
+    let line = format!(
+        "--endpoints={} --user=root:secret user passwd root --interactive=false",
+        a.url(0)
+    );
+    assert_eq!(finish(&mut command(&line), "new\n").0, 0);
+    eventually(&b, "--user=root:new move status", "must name a user").await;
+}
