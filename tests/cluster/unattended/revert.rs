@@ -1,9 +1,13 @@
 //! A revert under Kubernetes' controllers, and one above the limits.
 
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+
 use quoin_tests::cluster::{Cluster, Options};
 use serde_json::json;
 
 use super::ctl;
+use crate::client_tls::command;
 use crate::support::{get, put};
 
 fn object(generation: u32, spec: &str) -> String {
@@ -70,4 +74,35 @@ async fn a_revert_above_the_limit_is_made_in_parts() {
         "{told}"
     );
     assert!(ctl(&cluster, line).unwrap().contains("Nothing was changed"));
+}
+
+#[tokio::test]
+async fn a_revert_with_its_values_outlasts_a_compaction_but_overwrites_no_change() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    for meanwhile in ["put other 1", "del app/a", "put app/a 1", "put app/b 1"] {
+        put(&cluster, 0, "app/a", "good").await;
+        let to = put(&cluster, 0, "app/b", "good").await;
+        put(&cluster, 0, "app/a", "bad").await;
+        ctl(&cluster, "del app/b").unwrap();
+        let url = cluster.url(0);
+        let mut revert = command(&format!(
+            "--endpoints={url} revert --prefix app/ --to={to} --in-parts"
+        ));
+        revert.stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut revert = revert.stderr(Stdio::piped()).spawn().unwrap();
+        let mut told = BufReader::new(revert.stderr.take().unwrap()).lines();
+        assert!(told.any(|line| line.unwrap().contains("[y/N]")));
+        ctl(&cluster, meanwhile).unwrap();
+        let last = put(&cluster, 0, "other", "").await;
+        ctl(&cluster, &format!("compaction {last} --physical")).unwrap();
+        revert.stdin.take().unwrap().write_all(b"y\n").unwrap();
+        let is_unrelated = meanwhile.contains("other");
+        assert_eq!(
+            revert.wait().unwrap().success(),
+            is_unrelated,
+            "{meanwhile}"
+        );
+        let value = get(&cluster, 0, "app/b").await;
+        assert_eq!(value.is_some_and(|it| it == "good"), is_unrelated);
+    }
 }

@@ -1,9 +1,9 @@
 //! revert: shows what it would change, asks, and sends exactly that.
 
+mod parts;
 mod plan;
 
 use quoin_client::Client;
-use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{
     Change, DiffRequest, MoveStatusRequest, RevertRequest, RevertResponse,
 };
@@ -11,18 +11,15 @@ use serde_json::json;
 
 use crate::arguments::range;
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_ERROR};
+use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::output::{self, plain};
 use crate::past::comparison::{compare, key_of};
 use crate::past::decode::Decoder;
 use crate::past::moment::Moment;
 use crate::past::namespace::Namespace;
-use crate::progress::Progress;
 use plan::{BYTES_MAX, Plan, difference};
 
-/// What the server charges for a put beside its key and value.
-const PUT_OVERHEAD_BYTES: usize = 256;
 /// Keys that the preview names.
 const SHOWN_COUNT: usize = 20;
 
@@ -79,7 +76,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (text, has_work) = preview(&plan, without_lost_leases, decoder);
     show(text, &plan, requests.len(), is_json)?;
     if has_work {
-        warn_of_rollback(&client).await;
+        warn_of_move(&client, &past, &plan).await;
     }
     if plan.changes.is_empty() && !is_prefix {
         crate::complain("Only this one key was compared; --prefix takes all that start with it.");
@@ -99,12 +96,12 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         );
     }
     if requests.len() > 1 {
-        check_room(&client, &requests).await?;
+        parts::check_room(&client, &requests).await?;
     }
     if !is_sure {
         crate::question::confirm("Revert?")?;
     }
-    let (reply, before) = send(&client, requests).await?;
+    let (reply, before) = parts::send(&client, &plan.changes, requests).await?;
     report(is_json, &reply, before)?;
     if flags.is_given("archive") && !is_json {
         crate::complain("That revision is the cluster's: undo without --archive and --timeline.");
@@ -162,55 +159,6 @@ fn show(mut text: String, plan: &Plan, count: usize, is_json: bool) -> Result<()
     Ok(())
 }
 
-/// A store that fills half-way would need a compaction, which takes both ends of the revert away.
-async fn check_room(client: &Client, requests: &[RevertRequest]) -> Result<(), Failure> {
-    let status = client.status(StatusRequest {}).await?;
-    let pairs = requests.iter().flat_map(|request| &request.pairs);
-    let bytes: usize = pairs
-        .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
-        .sum();
-    let room_bytes = status.db_size_quota - status.db_size_in_use;
-    if status.db_size_quota <= 0 || (bytes as i64) < room_bytes {
-        return Ok(());
-    }
-    let text = format!(
-        "nothing was changed: the revert needs {bytes} bytes, and the quota leaves {room_bytes}; \
-         raise --quota-backend-bytes, because a compaction would drop the old values"
-    );
-    Err(Failure::new(STATUS_ERROR, text))
-}
-
-/// Returns the sums with the last header, and the revision before the first change.
-async fn send(
-    client: &Client,
-    requests: Vec<RevertRequest>,
-) -> Result<(RevertResponse, i64), Failure> {
-    let (parts_count, mut sum, mut before) = (requests.len(), RevertResponse::default(), None);
-    for (done_count, request) in requests.into_iter().enumerate() {
-        if parts_count > 1 {
-            crate::complain(&format!("Part {} of {parts_count}", done_count + 1));
-        }
-        let _progress = Progress::start("reverting");
-        let reply = client.revert(request).await.inspect_err(|_| {
-            if let Some(before) = before {
-                crate::complain(&format!(
-                    "{done_count} of {parts_count} parts were made. The same command with the \
-                     same revision in --to makes the rest, and --to={before} undoes them. Do not \
-                     compact meanwhile."
-                ));
-            }
-        })?;
-        if reply.put + reply.deleted > 0 {
-            before = before.or(reply.header.map(|it| it.revision - 1));
-            sum.header = reply.header;
-        }
-        sum.put += reply.put;
-        sum.deleted += reply.deleted;
-        sum.lease_gone += reply.lease_gone;
-    }
-    Ok((sum, before.unwrap_or_default()))
-}
-
 /// The text that says what would happen, and whether anything would.
 fn preview(
     Plan { changes, left, .. }: &Plan,
@@ -258,10 +206,21 @@ fn preview(
     (text, restored + changed + deleted > 0)
 }
 
-/// The preview may lack the values, so it cannot tell the size of the revision.
-async fn warn_of_rollback(client: &Client) {
-    let status = client.move_status(MoveStatusRequest {}).await;
-    if status.is_ok_and(|status| status.way_back_until != 0) {
+async fn warn_of_move(client: &Client, past: &Moment, plan: &Plan) {
+    let Ok(status) = client.move_status(MoveStatusRequest {}).await else {
+        return;
+    };
+    let is_copied = plan
+        .past_revision
+        .is_some_and(|it| it < status.cut_revision);
+    if is_copied && matches!(past, Moment::Time(..)) {
+        crate::complain(
+            "Warning: this cluster may have followed another at that time, and dates such writes \
+             by their arrival. If it lagged, the revert undoes earlier writes too.",
+        );
+    }
+    // The preview may lack the values, so it cannot tell the size of the revision.
+    if status.way_back_until != 0 {
         crate::complain(
             "Warning: the way back to etcd is open, and a revert is one revision. If it exceeds \
              etcd's --max-request-bytes, you must raise that before a rollback; `quoinctl move \
