@@ -58,6 +58,13 @@ impl Plan {
             .is_some_and(crate::state::State::has_had_standby)
     }
 
+    /// Whether the cluster has uploaded to an archive, which may be newer than these directories.
+    #[doc(hidden)]
+    pub fn has_had_archive(&self) -> bool {
+        self.state()
+            .is_some_and(crate::state::State::has_had_archive)
+    }
+
     /// The same plan with another [`Self::revision_bump`].
     #[must_use]
     pub fn with_revision_bump(mut self, amount: u64) -> Self {

@@ -19,7 +19,7 @@ use quoin_state::{
     proposal::Registry,
 };
 use quoin_store::{
-    backend::{self, Backend, EngineKind},
+    backend::{self, ARCHIVE_ROW, Backend, EngineKind, Table},
     mvcc::{Store, lineage::Point},
 };
 
@@ -169,6 +169,10 @@ impl State {
     /// Whether the cluster takes writes, and a standby could have been promoted in its place.
     pub(crate) fn has_had_standby(&self) -> bool {
         self.takes_writes() && self.moving.mark().has_had_standby()
+    }
+
+    pub(crate) fn has_had_archive(&self) -> bool {
+        self.backend.read().row(Table::Meta, ARCHIVE_ROW).is_some()
     }
 
     /// The name that a member published.

@@ -45,11 +45,17 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 
 fn show(sources: &[Source], work: &Path, printer: Printer) -> Result<(), Failure> {
     let plan = Plan::make(sources, work, &mut reporter()).map_err(failure)?;
-    warn_of_standby(&plan);
+    warn_of_other_copies(&plan);
     printer.print_plan(&plan)
 }
 
-fn warn_of_standby(plan: &Plan) {
+fn warn_of_other_copies(plan: &Plan) {
+    if plan.has_had_archive() && !plan.verdict().is_complete() {
+        crate::complain(
+            "Warning: this cluster has had an archive. If `quoinctl archive list URL` shows a later \
+             revision than the plan, restore that instead.",
+        );
+    }
     if plan.has_had_standby() {
         crate::complain(
             "Warning: this cluster has had a standby, which may have later writes or be promoted. \
@@ -63,7 +69,7 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
     target.founder(None, "auto").map_err(failure)?;
     let mut told = reporter();
     let mut plan = Plan::make(sources, work, &mut told).map_err(failure)?;
-    warn_of_standby(&plan);
+    warn_of_other_copies(&plan);
     if let Some(amount) = target.bump {
         plan = plan.with_revision_bump(amount);
     }
@@ -75,7 +81,7 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
         for damage in &other.damage {
             let directory = other.directory.display();
             crate::complain(&format!(
-                "Note: {directory} is not used, and may be newer: {damage}"
+                "Note: the state in {directory} is not used, and may be newer: {damage}"
             ));
         }
     }

@@ -43,7 +43,10 @@ pub(crate) async fn save(
         _ => failure,
     })?;
     let client = match flags.is_given("endpoints") {
-        true => client,
+        true => {
+            warn_if_stale(&client).await;
+            client
+        }
         false => freshest_member(flags, client).await?,
     };
     let endpoints: Vec<&str> = client.endpoints().collect();
@@ -87,6 +90,18 @@ pub(crate) async fn save(
     }
     log::json("saved", &[("path", json!(path.display().to_string()))]);
     Ok(version)
+}
+
+/// A scheduled job goes on saving a cluster that has lost its role. etcd does not know the call.
+async fn warn_if_stale(client: &Client) {
+    let asked = client.move_status(MoveStatusRequest {});
+    let answer = tokio::time::timeout(client.config().dial_timeout, asked).await;
+    if matches!(answer, Ok(Ok(status)) if may_lag(&status)) {
+        crate::complain(
+            "Warning: another cluster takes the writes, and the snapshot may lack some; see \
+             `quoinctl move status`",
+        );
+    }
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the

@@ -48,6 +48,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         confirm(&source, &id, &catalogs)?;
         if let Some(former) = catalogs.iter().find(|it| it.role == Role::Owner) {
             warn_if_behind(&source, catalog, former);
+            warn_of_lacking_writes(catalog, former);
         }
         warn_of_reused_revisions(catalog, &catalogs);
         if is_json {
@@ -109,6 +110,21 @@ fn warn_of_reused_revisions(new: &Catalog, all: &[Catalog]) {
             "Warning: another timeline has reached revision {highest}. If clients have used that \
              cluster, their watches now skip writes without an error. Restart those clients, or \
              restore this archive with --take-over --bump-revision={bump} --mark-compacted."
+        ));
+    }
+}
+
+/// A recovery from a member that lagged has less than the archive.
+fn warn_of_lacking_writes(new: &Catalog, former: &Catalog) {
+    let (id, end) = (former.id(), former.end().revision);
+    if let Some(parent) = &new.parent
+        && parent.timeline == id
+        && parent.revision < end
+    {
+        crate::complain(&format!(
+            "Note: this timeline lacks the revisions {} to {end} of timeline {id}. Restore that \
+             one elsewhere if you need those writes.",
+            parent.revision + 1
         ));
     }
 }

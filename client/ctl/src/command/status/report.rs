@@ -170,6 +170,10 @@ fn backup(survey: &Survey) -> Option<(i64, f64, Option<String>)> {
 fn backup_text(survey: &Survey) -> String {
     let is_known = |it: &Answer| it.metrics.value("quoin_state_digest_quarantined").is_some();
     match backup(survey) {
+        // The members that are lost may have uploaded more.
+        Some((revision, ..)) if !survey.has_quorum() => {
+            format!("at least up to revision {revision}; see 'quoinctl archive list URL'")
+        }
         Some((revision, lag, checked_at)) => {
             let check = checked_at.map_or("never read back".to_owned(), |at| {
                 format!("read back at {at}")

@@ -51,15 +51,20 @@ pub(super) fn advice(survey: &Survey) -> String {
         .any(|it| move_phase(&it.metrics) == Some(MovePhase::Following))
     {
         return format!(
-            "raise --quota-backend-bytes, or make room at the cluster that this one follows and \
-             run 'quoinctl defrag --cluster' here. {largest}"
+            "raise --quota-backend-bytes, or make room at the cluster that this one follows. \
+             {largest}"
+        );
+    }
+    if (survey.answers()).any(|it| it.metrics.is_set("quoin_move_way_back_open")) {
+        return format!(
+            "raise --quota-backend-bytes, or end the rollback window, which holds the history, \
+             and then compact; see 'quoinctl move status'. {largest}"
         );
     }
     format!(
         "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
-         archive or a rollback still needs it, and 'quoinctl defrag --cluster', which learners \
-         refuse. If that frees too little, delete keys and repeat it, or raise \
-         --quota-backend-bytes. {largest}"
+         archive still needs it, and on etcd also 'quoinctl defrag --cluster'. If that frees too \
+         little, delete keys and repeat it, or raise --quota-backend-bytes. {largest}"
     )
 }
 
