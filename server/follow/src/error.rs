@@ -45,12 +45,7 @@ pub enum Error {
         "{endpoint}: {reason}; --follow-user or --follow-cert must name a user with the role root"
     )]
     Denied { endpoint: String, reason: String },
-    #[error(
-        "{endpoint} belongs to cluster {found:x}, not to the source; correct --follow. If \
-         the source was recovered there, this cluster may have its last writes: promote it if \
-         no client has written there since; otherwise save its snapshot, and start it again from \
-         empty data directories"
-    )]
+    #[error("{endpoint} belongs to cluster {found:x}, not to the source")]
     OtherCluster { endpoint: String, found: u64 },
     #[error("no member of the source answers: {0}")]
     Unreachable(String),
@@ -135,6 +130,11 @@ pub enum Error {
          too; {SPLIT_ADVICE}"
     )]
     NotDeposed,
+    #[error(
+        "the cluster at {0} was restored or recovered, and takes writes too; if it has replaced \
+         this one, stop this one now, and otherwise stop that one"
+    )]
+    Replaced(String),
     #[error(
         "the source is deposed, because its standby {0:x} has taken its writes over; unless that \
          is lost too, follow it from empty data directories"

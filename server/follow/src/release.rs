@@ -8,9 +8,10 @@ use quoin_state::moving::MoveMark;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result, SPLIT_ADVICE};
+use crate::inbound::{is_own_successor, is_restored_source};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, path};
-use crate::{inbound::is_restored_source, notes::Note, session::Session};
+use crate::{notes::Note, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -113,15 +114,27 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
     if is_drill(session) || !is_restored_source(session, cluster).await? {
         return Ok(false);
     }
+    if may_have_replaced(session, cluster).await? {
+        return Err(Error::Replaced(cluster.endpoint.clone()));
+    }
     let greeted: AnnounceResponse = cluster.call(path::ANNOUNCE, &()).await?;
     let request = AnnounceRequest {
         source_instance: greeted.instance,
-        // Even after a cut, this cluster has not drained the restored one.
-        is_promoted: true,
         ..session.announcement()
     };
     let reply: AnnounceResponse = cluster.call(path::ANNOUNCE, &request).await?;
     Ok(reply.phase() == MovePhase::Deposed)
+}
+
+/// Whether the restored `cluster` may be the operator's later choice, so that this one is a lost
+/// primary which has returned. Only a promotion entitles a cluster to depose another.
+async fn may_have_replaced(local: &Local, cluster: &Connection) -> Result<bool> {
+    if !local.mark().is_promoted {
+        return Ok(true);
+    }
+    // A promotion passes the revisions of a restore that its operator was told of.
+    let is_later = cluster.revision().await? > local.revision();
+    Ok(is_later && (is_settled(local) || is_own_successor(local, cluster).await?))
 }
 
 async fn may_be_open(local: &Local) -> Result<bool> {

@@ -193,7 +193,8 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (Deposed, _) => {
             "point the clients at the old standby; `quoinctl snapshot save` keeps this \
-             cluster's last writes, and it can follow again from empty data directories"
+             cluster's last writes, and it can follow again from empty data directories. If you \
+             had given that standby up, stop it instead, and run `quoinctl move abort --force` here"
         }
     }
 }

@@ -185,6 +185,9 @@ async fn restore_and_promote(is_restored_first: bool) {
     let deposed = moving::wait_phase(&source, MovePhase::Deposed);
     deposed.await.unwrap();
     assert!(refusal(&source).await.contains("taken over"));
+    let (url, folder) = (source.url(0), archive.path().display());
+    let line = format!("--endpoints={url} snapshot save {folder}/saved.db");
+    assert!(finish(&mut command(&line), "").2.contains("may lack some"));
     if !is_restored_first {
         problem(&standby, "watches miss writes here").await;
         source.kill_all().unwrap();
@@ -240,10 +243,10 @@ async fn hosts_that_were_lost_before_the_promotion_do_not_restore_the_standbys_t
     assert_eq!(history.superseded(&[1, old]).unwrap().len(), 1);
     history.newest.timeline.write_site(1).unwrap();
     assert!(history.superseded(&[1, old]).unwrap().is_empty());
+    // The operator's word may mean that the promoted cluster is given up.
     fs::remove_file(record).unwrap();
-    moving::wait_phase(&source, MovePhase::Deposed)
-        .await
-        .unwrap();
+    problem(&standby, "if it has replaced this one").await;
+    put(&source, 0, "k", "restored").await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Faults that would show only at the next election or switchover are reported before.
 
-use quoin_tests::cluster::Options;
+use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{certificates::Authority, http, moving};
 
 use super::support::{ctl, eventually, follow, pair, problem, restart};
@@ -53,4 +53,16 @@ async fn an_outdated_password_is_reported_while_its_jwt_still_works() {
     );
     assert_eq!(finish(&mut command(&line), "new\n").0, 0);
     eventually(&b, "--user=root:new move status", "must name a user").await;
+}
+
+#[tokio::test]
+async fn the_preflight_check_warns_of_a_primary_that_would_follow_another_cluster() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    let other = Cluster::prepare(Options::new(1)).unwrap();
+    for (followed, warns) in [(&other, true), (&b, false)] {
+        restart(&mut a, &[&follow(followed)]).await;
+        eventually(&b, "move rehearse", "OK:").await;
+        let (Ok(told) | Err(told)) = ctl(&b, "move rehearse");
+        assert_eq!(told.contains("no member here advertises"), warns, "{told}");
+    }
 }

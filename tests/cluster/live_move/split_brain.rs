@@ -322,7 +322,10 @@ async fn a_primary_that_has_diverged_and_was_restored_since_is_deposed() {
 
 #[tokio::test]
 async fn the_recovery_of_a_primary_names_its_standby_and_passes_a_promotion() {
-    let (mut a, b) = pair(Options::new(3), 1).await;
+    let archive = tempfile::tempdir().unwrap();
+    let flag = format!("--archive=file://{}", archive.path().display());
+    let (mut a, b) = pair(Options::new(3).flags([flag]), 1).await;
+    wait_object(archive.path(), "/paired.json").await;
     // A leader has every entry.
     let survivor = a.wait_leader().await.unwrap();
     // The standby announces itself before it reports that it is current.
@@ -333,6 +336,7 @@ async fn the_recovery_of_a_primary_names_its_standby_and_passes_a_promotion() {
     let (_, told, warning) = finish(&mut command(&line), "");
     assert!(told.contains("bumped by 3000000000"), "{told}{warning}");
     assert!(warning.contains("has had a standby"), "{warning}");
+    assert!(warning.contains("has had an archive"), "{warning}");
 }
 
 #[tokio::test]
@@ -374,4 +378,30 @@ async fn an_old_primary_counts_as_a_standby_although_it_has_never_called() {
     b.set_flags(0, &flags).unwrap();
     restore_despite(&mut b, archive.path(), "had a standby").await;
     assert!(put(&b, 0, "k", "restored").await > 3_000_000_000);
+}
+
+#[tokio::test]
+async fn a_lost_primary_that_returns_does_not_depose_the_restore_of_its_own_archive() {
+    let archive = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", archive.path().display());
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    restart(
+        &mut b,
+        &[&format!("--archive={url}"), "--archive-interval=200ms"],
+    )
+    .await;
+    force(&b, Verb::Cut).await;
+    wait_archived(&b, put(&b, 0, "k", "old").await).await;
+    b.kill_all().unwrap();
+    lose_disk(&mut a, 0);
+    a.set_flags(
+        0,
+        &["--manage-membership", &format!("--restore-from={url}")],
+    )
+    .unwrap();
+    a.start_all().unwrap();
+    put(&a, 0, "k", "restored").await;
+    b.start_all().unwrap();
+    problem(&b, "if it has replaced this one").await;
+    put(&a, 0, "k", "still served").await;
 }

@@ -158,6 +158,12 @@ pub(crate) async fn is_restored_source(local: &Local, cluster: &Connection) -> R
     Ok(known.iter().any(|it| !it.is_empty() && theirs.contains(it)))
 }
 
+/// Whether `cluster` was restored from this cluster's own timeline.
+pub(crate) async fn is_own_successor(local: &Local, cluster: &Connection) -> Result<bool> {
+    let own = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
+    Ok(ask(cluster, None).await?.source_timelines.contains(&own))
+}
+
 /// The member answers after a read barrier.
 async fn ask(source: &Connection, point: Option<HistoryPoint>) -> Result<AncestryResponse> {
     match source

@@ -10,6 +10,6 @@ mod snapshot;
 mod superseded;
 mod user_polls;
 
-pub(crate) use ancestry::is_restored_source;
+pub(crate) use ancestry::{is_own_successor, is_restored_source};
 pub(crate) use follow::{Following, run};
 pub(crate) use polls::Polls;

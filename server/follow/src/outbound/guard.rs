@@ -15,13 +15,16 @@ use super::mirror::{Mirror, OUT_OF_TURN, Progress, settled_at};
 use super::window::{Guarding, Steering};
 use super::{lookout, outlook, renewals::Renewals, strays};
 use crate::error::{Error, Result, within};
-use crate::member::{Concern, TICK, step};
-use crate::session::Session;
+use crate::member::{Concern, Local, TICK, step};
 use crate::source::{Connection, fence};
+use crate::{notes::Note, session::Session};
 
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
+/// The mark's problem from the end of a rollback window until the leader has seen the fence again.
+const FENCE_UNCONFIRMED: &str = "the way back has closed, but etcd has not confirmed its fence, so \
+    it may take writes; stop it, and then run `quoinctl move finish` or remove --follow";
 
 /// Runs until dropped.
 pub(crate) async fn run(guarding: &Guarding) -> Infallible {
@@ -55,6 +58,15 @@ pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {
     session.commit(MoveStep::Close(problem)).await
 }
 
+/// The step that ends the rollback window as planned.
+pub(crate) fn planned_close(local: &Local) -> MoveStep {
+    let may_be_lifted = [Note::ReverseReplication, Note::RollbackBegun].map(|it| it.is_set(local));
+    match local.mark().has_way_back() && may_be_lifted.contains(&true) {
+        true => MoveStep::Close(FENCE_UNCONFIRMED.to_owned()),
+        false => MoveStep::Close(String::new()),
+    }
+}
+
 impl Mirror<'_> {
     async fn round(&mut self) -> Result<Progress> {
         let (session, began) = (&self.guarding.session, Instant::now());
@@ -68,6 +80,9 @@ impl Mirror<'_> {
         if !self.guarding.may_write() {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
+            }
+            if session.mark().problem == FENCE_UNCONFIRMED {
+                session.commit(MoveStep::Close(String::new())).await?;
             }
             session.note_current(began);
             return self.renewals.check_alive().map(|()| Progress::Current);

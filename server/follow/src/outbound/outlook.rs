@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use quoin_base::blocking;
-use quoin_state::moving::MoveStep;
 use tokio::time::{Instant, sleep};
 
-use super::{backlog, guard::close, mirror::room_below, transaction};
+use super::guard::{close, planned_close};
+use super::{backlog, mirror::room_below, transaction};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, census, fence};
@@ -135,7 +135,7 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
         0 => {
             tracing::warn!("--way-back has run out, so the way back to etcd closes");
-            session.commit(MoveStep::Close(String::new())).await?;
+            session.commit(planned_close(session)).await?;
         }
         left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {
             tracing::warn!(

@@ -28,6 +28,10 @@ const PROBE_PAUSE: Duration = Duration::from_millis(250);
 /// After this, the other members are asked too.
 const PROBE_PATIENCE: Duration = Duration::from_millis(500);
 
+const REPLACED_SOURCE: &str = "; correct --follow. If the source was restored or recovered there, \
+    this cluster may have its last writes: save its snapshot before you start it again from empty \
+    data directories. A promotion would undo that restore, and lose all writes since";
+
 /// The cluster that `--follow` names, and the limits of copying it.
 #[derive(Debug)]
 pub struct Source {
@@ -153,17 +157,23 @@ impl Link {
     /// Dials all endpoints at once, so that a silent one costs no time.
     pub(crate) async fn connect(&self, prefer: Prefer) -> Result<Arc<Connection>> {
         let (mut dials, mut failures) = (self.dial_all(), BTreeMap::new());
-        let began = Instant::now();
+        let (began, mut advice) = (Instant::now(), "");
         let mut chosen = loop {
             match timeout(PROBE_PATIENCE, dials.next()).await {
                 Ok(Some((_, Ok(connection)))) => break connection,
                 Ok(Some((position, Err(error)))) => {
+                    if let Error::OtherCluster { .. } = error {
+                        advice = match self.moving.mark().follows() {
+                            true => REPLACED_SOURCE,
+                            false => "; correct --follow",
+                        };
+                    }
                     failures.insert(position, error_chain(&error));
                 }
                 Ok(None) => {
                     self.unreachable_since.lock().get_or_insert(began);
                     let failures = Vec::from_iter(failures.into_values());
-                    return Err(Error::Unreachable(failures.join("; ")));
+                    return Err(Error::Unreachable(failures.join("; ") + advice));
                 }
                 // The silent member may be a frozen leader, which the others are replacing.
                 Err(_) if began.elapsed() < DIAL_TIMEOUT => {

@@ -129,7 +129,19 @@ impl Verb {
                 Kind::Warning,
                 "the source has no --follow, and needs it to become this cluster's standby",
             );
+        } else if !status.source_endpoints.iter().any(|it| self.is_own_url(it)) {
+            let text = format!(
+                "the source's --follow is {}, which no member here advertises; unless it leads \
+                 here, the source will not become this cluster's standby",
+                status.source_endpoints.join(",")
+            );
+            self.note(Kind::Warning, text);
         }
+    }
+
+    fn is_own_url(&self, url: &String) -> bool {
+        let members = self.local.cluster.members(self.local.node.membership());
+        members.iter().any(|it| it.client_urls.contains(url))
     }
 
     pub(super) async fn cut(&mut self) -> Result<()> {

@@ -11,7 +11,7 @@ use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, release, source::Prefer};
+use crate::{notes::Note, outbound::planned_close, release, source::Prefer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -232,7 +232,7 @@ impl Verb {
         // A report of stray revisions or of another history stays until --follow is removed.
         let mark = self.local.mark();
         if mark.stray_revision == 0 && (!mark.is_halted || mark.has_way_back()) {
-            self.local.commit(MoveStep::Close(String::new())).await?;
+            self.local.commit(planned_close(&self.local)).await?;
         }
         let (closed, mut figures) = (Instant::now(), self.local.figures.subscribe());
         let confirmed = timeout(
