@@ -54,7 +54,7 @@ async fn controllers_keep_their_objects_and_deletions_are_shown_first() {
 
 #[tokio::test]
 async fn a_revert_above_the_limit_is_made_in_parts() {
-    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
     for number in 0..34 {
         put(
             &cluster,
@@ -68,7 +68,18 @@ async fn a_revert_above_the_limit_is_made_in_parts() {
     put(&cluster, 0, "app/new", "").await;
     let line = "revert --prefix app/ --to=35 --yes";
     assert!(ctl(&cluster, line).unwrap_err().contains("--in-parts"));
-    let told = ctl(&cluster, &format!("{line} --in-parts")).unwrap();
+    let mut run_with = async |flag| {
+        cluster.terminate(0).await.unwrap();
+        cluster
+            .set_flags(0, &["--quota-backend-bytes=80000000", flag])
+            .unwrap();
+        cluster.start_all().unwrap();
+        cluster.wait_ready().await.unwrap();
+        ctl(&cluster, &format!("{line} --in-parts"))
+    };
+    let refusal = run_with("--manage-space").await.unwrap_err();
+    assert!(refusal.contains("--manage-space leaves"), "{refusal}");
+    let told = run_with("--manage-space=false").await.unwrap();
     assert!(
         told.contains("revision 42: 34 put, 1 deleted. --to=37 undoes"),
         "{told}"

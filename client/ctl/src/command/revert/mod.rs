@@ -96,7 +96,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         );
     }
     if requests.len() > 1 {
-        parts::check_room(&client, &requests).await?;
+        parts::check_room(&client, &requests, plan.past_revision.is_some()).await?;
     }
     if !is_sure {
         crate::question::confirm("Revert?")?;

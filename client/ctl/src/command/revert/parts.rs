@@ -7,29 +7,45 @@ use quoin_client::proto::quoinapipb::{Change, RevertRequest, RevertResponse};
 use quoin_client::{Client, Compare, ServerErrorKind, Txn};
 
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::metrics::Metrics;
 use crate::past::comparison::key_of;
 use crate::progress::Progress;
 
 /// What the server charges for a put beside its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
+/// `--manage-space` compacts from this share of the quota.
+const MANAGED_PERCENT_MAX: i64 = 80;
 /// Well below the default of `--max-txn-ops`.
 const COMPARES_MAX: usize = 32;
 /// Of one part, if a compaction overtakes each.
 const ATTEMPTS_MAX: usize = 8;
 
 /// A store that fills half-way would need a compaction, which takes both ends of the revert away.
-pub(super) async fn check_room(client: &Client, requests: &[RevertRequest]) -> Result<(), Failure> {
+pub(super) async fn check_room(
+    client: &Client,
+    requests: &[RevertRequest],
+    is_from_history: bool,
+) -> Result<(), Failure> {
     let status = client.status(StatusRequest {}).await?;
     let pairs = requests.iter().flat_map(|request| &request.pairs);
     let bytes: usize = pairs
         .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
         .sum();
-    let room_bytes = status.db_size_quota - status.db_size_in_use;
+    let metrics = Metrics(client.metrics().await.unwrap_or_default());
+    let is_managed = metrics.value("quoin_space_compactions_total").is_some();
+    let (limit, limit_bytes) = match is_managed && is_from_history {
+        true => (
+            "--manage-space",
+            status.db_size_quota / 100 * MANAGED_PERCENT_MAX,
+        ),
+        false => ("the quota", status.db_size_quota),
+    };
+    let room_bytes = (limit_bytes - status.db_size_in_use).max(0);
     if status.db_size_quota <= 0 || (bytes as i64) < room_bytes {
         return Ok(());
     }
     let text = format!(
-        "nothing was changed: the revert needs {bytes} bytes, and the quota leaves {room_bytes}; \
+        "nothing was changed: the revert needs {bytes} bytes, and {limit} leaves {room_bytes}; \
          raise --quota-backend-bytes, because a compaction would drop the old values"
     );
     Err(Failure::new(STATUS_ERROR, text))
@@ -52,7 +68,7 @@ pub(super) async fn send(
                 crate::complain(&format!(
                     "{done_count} of {parts_count} parts were made. The same command with the \
                      same revision in --to makes the rest, and --to={before} undoes them. Do not \
-                     compact meanwhile."
+                     compact meanwhile: after a compaction, both need --archive or a backup."
                 ));
             }
         })?;
@@ -67,7 +83,7 @@ pub(super) async fn send(
     Ok((sum, before.unwrap_or_default()))
 }
 
-/// After a compaction, as by `--manage-space`, the request may have the last copy of its values.
+/// After a compaction, the request may have the last copy of its values.
 async fn send_part(
     client: &Client,
     changes: &[Change],
