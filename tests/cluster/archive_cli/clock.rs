@@ -316,3 +316,17 @@ async fn the_marks_of_a_slow_clock_do_not_answer_for_a_time_before_the_restore()
     site.run_at(&new.url(0), &line, 0);
     assert_eq!(get(&new, 0, "who").await.unwrap(), "before");
 }
+
+#[tokio::test]
+async fn the_first_write_after_an_unset_clock_was_corrected_is_found_by_its_time() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put a 2"]).await;
+    shift_clock(&site, 365 * 24 * 60);
+    site.write(&["put a 3", "put a 4"]).await;
+    shift_clock(&site, 0);
+    site.write(&["put a 5"]).await;
+    let time = DateTime::from_timestamp_millis(now()).unwrap();
+    site.write(&["put a 6"]).await;
+    let line = format!("archive extract archive a.db --to={}", time.to_rfc3339());
+    assert_eq!(site.json(&line)["revision"], 5);
+}

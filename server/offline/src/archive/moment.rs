@@ -8,6 +8,9 @@ use quoin_store::mvcc::change_set::{Effect, Position};
 use super::error::{ArchiveError, Fault};
 use super::{catalog::Catalog, reader::Reader};
 
+/// A clock can be unset for any number of segments, and each read is a download.
+const UNSET_READS_MAX: usize = 16;
+
 /// The last position known at `time`, and a fault if the archive may lack a later one. `usable` is
 /// `listed` without the objects that were found damaged.
 pub(super) fn position_at(
@@ -50,6 +53,9 @@ pub(super) fn position_at(
         }
         if let Some(next) = next_segment(last.to).filter(|_| last.time < time) {
             refine(&mut stamps, reader, next)?;
+            for segment in around_correction(&usable.segments, next, time) {
+                refine(&mut stamps, reader, segment)?;
+            }
         }
     }
     match wall_time::last_by(&stamps, time) {
@@ -68,6 +74,18 @@ pub(super) fn position_at(
             later: both.later.revision,
         })),
     }
+}
+
+/// If an unset clock has named `first`: the last segments that it has named since, and the next
+/// one. The clock was corrected within those, so they can have stamps from before `time`.
+fn around_correction<'a>(segments: &'a [Object], first: &Object, time: i64) -> &'a [Object] {
+    let is_unset = |it: &Object| it.time > time.saturating_add(wall_time::ERROR_MAX);
+    if !is_unset(first) {
+        return &[];
+    }
+    let later = &segments[segments.partition_point(|it| it.to <= first.to)..];
+    let unset_count = later.iter().take_while(|it| is_unset(it)).count();
+    &later[unset_count.saturating_sub(UNSET_READS_MAX)..later.len().min(unset_count + 1)]
 }
 
 /// Adds the stamps inside `segment`, after others of the same position.

@@ -72,7 +72,7 @@ impl Point {
                 crate::complain(
                     "Warning: this timeline's cluster may have been a standby then, which dates \
                      changes by their arrival. If it was behind, this state is older than the \
-                     time. Prefer its source's timeline or archive.",
+                     time. If it was a standby, prefer its source's timeline or archive.",
                 );
             }
             if point.is_after_end {
