@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
@@ -24,6 +25,10 @@ use super::queue::{ALLOWANCE_BYTES, StreamQueue};
 use super::response::{Body, Refusal, Response, StreamError};
 use super::sending::{Next, Resumed};
 use super::watcher::{Create, Watcher};
+
+/// A client whose start is so far ahead has it from a cluster that was promoted or restored, and
+/// then given up. It would wait for ever. A still later start is a client's way to say "never".
+const FOREIGN_LEAD: Range<i64> = 100_000_000..100_000_000_000;
 
 /// A stream of one client.
 #[derive(Debug)]
@@ -87,6 +92,10 @@ impl WatchStream {
             Ok(admitted) => admitted,
             Err(refusal) => return self.refuse(refusal),
         };
+        let revision = self.shared.history.revision();
+        if FOREIGN_LEAD.contains(&(wish.start_revision - revision)) {
+            return self.answer_compacted(id, revision);
+        }
         self.shared.expect_watcher();
         let revision = self.shared.history.revision();
         let next = if wish.start_revision == 0 {
@@ -107,6 +116,18 @@ impl WatchStream {
         });
         self.shared.register(&watcher);
         self.watchers.insert(id, watcher);
+    }
+
+    /// Creates a watcher only to cancel it in the one way after which every client lists again.
+    fn answer_compacted(&self, watch_id: i64, revision: i64) {
+        let compact_revision = revision;
+        for body in [Body::Created, Body::Compacted { compact_revision }] {
+            self.queue.reply(Response {
+                watch_id,
+                revision,
+                body,
+            });
+        }
     }
 
     /// Answers a creation that was refused.
