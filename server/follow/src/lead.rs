@@ -124,7 +124,13 @@ async fn run_session(
             Duty::Guard => {
                 let guarding = Arc::new(Guarding::new(session.clone()));
                 work.send_replace(Work::Guarding(Arc::clone(&guarding)));
-                Ok(outbound::run(&guarding).await)
+                // Once etcd is stopped, the operator names a standby in `--follow`.
+                let watching = Box::pin(release::watch_standby(local));
+                tokio::select! {
+                    biased;
+                    never = outbound::run(&guarding) => Ok(never),
+                    never = watching => Ok(never),
+                }
             }
             Duty::Release => {
                 let show = || drop(work.send_replace(Work::Released(session.clone())));

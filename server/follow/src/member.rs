@@ -162,6 +162,11 @@ impl Local {
         mark.follows() || mark.has_way_back()
     }
 
+    /// Whether `--follow` is set, and has not been changed from a former etcd to a standby.
+    pub(crate) fn names_source(&self) -> bool {
+        self.link.as_ref().is_some_and(|it| !it.has_replaced_etcd())
+    }
+
     /// Whether the leader knows of nothing that keeps it from following.
     pub(crate) fn is_following_well(&self) -> bool {
         !self.mark().is_halted && self.figures.borrow().problem.is_empty()

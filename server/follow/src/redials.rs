@@ -6,10 +6,8 @@
 use std::time::Duration;
 
 use quoin_base::error_chain::error_chain;
-use quoin_proto::quoinapipb::MovePhase;
 use tokio::time::{Instant, sleep};
 
-use crate::error::Error;
 use crate::member::{Local, TICK};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -23,27 +21,15 @@ pub(crate) async fn run(local: &Local) {
     loop {
         sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
-        let awaits_switchover =
-            mark.phase() == MovePhase::Open && !mark.has_way_back() && !mark.standbys.is_empty();
-        let errors = match local.needs_source() || awaits_switchover {
+        let errors = match local.needs_source() || mark.awaits_switchover() {
             true => link.redial(local.needs_source()).await,
             false => Vec::new(),
         };
-        // After a migration or a failover, the flag may still name a source that is dismantled.
-        let names_standby = !mark.is_of_etcd() && !mark.is_promoted
-            || (mark.standbys.iter()).any(|it| it.cluster_id == link.greeted_cluster_id());
-        let counts = |error: &&Error| match awaits_switchover {
-            true => match error {
-                Error::Denied { .. }
-                | Error::Handshake { .. }
-                | Error::Closed(_)
-                | Error::OwnCluster(_) => true,
-                _ => names_standby,
-            },
-            // The leader reports a source that is lost for all. A fenced etcd is never current.
-            false => mark.has_way_back() || current_at > failed_at,
-        };
-        let lasting = errors.iter().find(counts).filter(|_| failed_at.is_some());
+        // A follower's leader reports a source that is lost for all.
+        let is_unreported = !mark.follows() || current_at > failed_at;
+        let lasting = errors
+            .first()
+            .filter(|_| is_unreported && failed_at.is_some());
         let problem = lasting.map(|error| {
             format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \

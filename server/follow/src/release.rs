@@ -38,18 +38,18 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
 /// over to a third cluster since its promotion no longer calls here. A restored cluster has
 /// forgotten its role, and reports any primary there. Runs until dropped.
 pub(crate) async fn watch_standby(local: &Local) -> Infallible {
-    let is_primary = |mark: &MoveMark| mark.takes_writes() && !mark.is_of_etcd();
+    let is_primary =
+        |mark: &MoveMark| mark.takes_writes() && !mark.is_of_etcd() || mark.awaits_switchover();
     loop {
         local.moving.wait_for(is_primary).await;
         sleep(WATCH_PAUSE).await;
         let (mark, mut is_split) = (local.mark(), false);
         if let Ok(link) = local.link()
-            && let Ok(other) = link.shared().await
+            && let Ok(other) = link.source_or_successor().await
             && !other.is_etcd()
             && let Ok(status) = other.call(path::MOVE_STATUS, &()).await
         {
-            let is_standby = |it: &AnnounceRequest| it.cluster_id == other.source.cluster_id;
-            let is_open = match mark.standbys.iter().any(is_standby) {
+            let is_open = match mark.has_standby(other.source.cluster_id) {
                 true => takes_writes(local, &status),
                 false => status.phase() == MovePhase::Open,
             };
@@ -127,14 +127,10 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
 }
 
 /// Whether the restored `cluster` may be the operator's later choice, so that this one is a lost
-/// primary which has returned. Only a promotion entitles a cluster to depose another.
+/// primary which has returned. A promotion entitles a cluster to depose its source only once.
 async fn may_have_replaced(local: &Local, cluster: &Connection) -> Result<bool> {
-    if !local.mark().is_promoted {
-        return Ok(true);
-    }
-    // A promotion passes the revisions of a restore that its operator was told of.
-    let is_later = cluster.revision().await? > local.revision();
-    Ok(is_later && (is_settled(local) || is_own_successor(local, cluster).await?))
+    let is_failing_over = local.mark().is_promoted && !is_settled(local);
+    Ok(!is_failing_over || is_own_successor(local, cluster).await?)
 }
 
 async fn may_be_open(local: &Local) -> Result<bool> {
@@ -159,8 +155,7 @@ async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
 fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let (followed, mark) = (status.source_cluster_id, local.mark());
-    let follows_us = [0, local.cluster_id].contains(&followed)
-        || mark.standbys.iter().any(|it| it.cluster_id == followed);
+    let follows_us = [0, local.cluster_id].contains(&followed) || mark.has_standby(followed);
     match status.phase() {
         MovePhase::None | Open | Returning => true,
         Seeding | Following | Cutting => !follows_us,
@@ -169,7 +164,7 @@ fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.
-/// A watch that its client resumes here waits for a future revision, without an error.
+/// Its clients have seen writes and revisions that this cluster lacks.
 fn report_later_revisions(local: &Local, source: &MoveStatusResponse) {
     // A watch from before the compaction is cancelled, but a later compaction mends no watch.
     let is_ahead = source.phase() == MovePhase::Deposed

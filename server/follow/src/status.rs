@@ -4,7 +4,7 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
 use crate::member::{Figures, Freshness, Local};
-use crate::{inbound::old_copy, notes::Note, release};
+use crate::{inbound::old_copy, notes::Note, outbound::FENCE_UNCONFIRMED, release};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
@@ -64,7 +64,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
 fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     let lasting = if mark.takes_writes() && release::is_source_unwatched(local) {
         UNDEPOSED.to_owned()
-    } else if local.link.is_none() && mark.takes_writes() {
+    } else if !local.names_source() && mark.takes_writes() && mark.problem != FENCE_UNCONFIRMED {
         String::new()
     } else if stray_revisions(local, mark) > 0 && mark.problem.is_empty() {
         format!(
@@ -109,17 +109,17 @@ fn next_with_way_back(local: &Local, figures: &Figures) -> String {
     )
 }
 
-/// Removing `--follow` acknowledges them.
+/// Taking etcd out of `--follow` acknowledges them.
 fn stray_revisions(local: &Local, mark: &MoveMark) -> i64 {
-    match local.link {
-        Some(_) => (mark.stray_revision - mark.mirrored_revision).max(0),
-        None => 0,
+    match local.names_source() {
+        true => (mark.stray_revision - mark.mirrored_revision).max(0),
+        false => 0,
     }
 }
 
 fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> &'static str {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
-    let has_source = local.link.is_some();
+    let has_source = local.names_source();
     let is_unsettled = mark.unsettled() != MovePhase::None;
     match (phase, mark.source.kind()) {
         (MovePhase::None, _) if has_source => {
@@ -128,6 +128,9 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (MovePhase::None, _) => {
             "to move from etcd or to keep a standby, start a new cluster with --follow"
+        }
+        (Open, _) if mark.problem == FENCE_UNCONFIRMED => {
+            "stop etcd, and run `quoinctl move finish`"
         }
         (Open, _) if has_source && mark.stray_revision != 0 => {
             "save any writes that only etcd has; then stop etcd, and remove --follow"
@@ -175,6 +178,9 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "stop etcd, and remove --follow at the members' next restart"
         }
         (Open, SourceKind::Quoin) if release::is_drill(local) => DRILL,
+        (Open, SourceKind::Quoin) if has_problem && release::is_settled(local) => {
+            "correct the problem before you point more clients at this cluster"
+        }
         (Open, SourceKind::Quoin) if mark.is_promoted && release::is_settled(local) => {
             "point the clients at this cluster; the old source can follow it from empty data \
              directories"

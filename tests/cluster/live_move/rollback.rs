@@ -223,13 +223,16 @@ async fn a_clock_that_jumps_ahead_does_not_close_the_window() {
 
 #[tokio::test]
 async fn a_window_that_closes_without_a_fence_is_reported_until_etcd_has_one() {
-    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
     ctl(&quoin, REPLICATING_CUT).unwrap();
     put(&quoin, 0, "k", "v").await;
     assert_same(&etcd, &quoin).await;
     etcd.kill_all().unwrap();
     ctl(&quoin, "move finish --yes").unwrap();
     problem(&quoin, "has not confirmed its fence").await;
+    restart(&mut quoin, &["--follow=", "--follow-user="]).await;
+    problem(&quoin, "has not confirmed its fence").await;
+    restart(&mut quoin, &[]).await;
     etcd.start_all().unwrap();
     let confirmed = moving::wait_status(&quoin, "the fence", |it| !it.problem.contains("fence"));
     confirmed.await.unwrap();

@@ -12,7 +12,7 @@ use super::support::{
 };
 use crate::client_tls::{command, finish};
 use crate::managed::{lose_disk, wait_archived, wait_logged};
-use crate::support::{get, put};
+use crate::support::{Watch, get, key, put};
 
 async fn standby_of(source: &Cluster) -> Cluster {
     let started = moving::start_follower(Options::new(1), &source.urls()).await;
@@ -404,4 +404,39 @@ async fn a_lost_primary_that_returns_does_not_depose_the_restore_of_its_own_arch
     b.start_all().unwrap();
     problem(&b, "if it has replaced this one").await;
     put(&a, 0, "k", "still served").await;
+}
+
+#[tokio::test]
+async fn a_migrated_primary_watches_the_standby_in_etcds_place() {
+    let (mut etcd, mut a) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    force(&a, Verb::Cut).await;
+    force(&a, Verb::Finish).await;
+    etcd.kill_all().unwrap();
+    let mut b = standby_of(&a).await;
+    ctl(&b, "move status --wait").unwrap();
+    b.kill_all().unwrap();
+    restart(&mut a, &[&follow(&b)]).await;
+    problem(&a, "cannot make a new connection").await;
+    b.set_flags(0, &["--follow="]).unwrap();
+    b.start_all().unwrap();
+    wait_serving(&b).await;
+    force(&b, Verb::Promote).await;
+    let told = problem(&a, "takes writes too").await;
+    assert!(!told.contains("etcd had"), "{told}");
+}
+
+#[tokio::test]
+async fn a_reopened_primary_cancels_the_watches_from_its_lost_standby() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    let mut resumed = key("k");
+    resumed.start_revision = put(&b, 0, "k", "promoted").await + 1;
+    a.start_all().unwrap();
+    moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
+    b.kill_all().unwrap();
+    force(&a, Verb::Abort).await;
+    let revision = put(&a, 0, "k", "reopened").await;
+    let answer = Watch::open(&a, 0, resumed).await.next().await.unwrap();
+    assert_eq!((answer.canceled, answer.compact_revision), (true, revision));
 }

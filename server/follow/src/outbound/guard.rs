@@ -23,8 +23,8 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
 /// The mark's problem from the end of a rollback window until the leader has seen the fence again.
-const FENCE_UNCONFIRMED: &str = "the way back has closed, but etcd has not confirmed its fence, so \
-    it may take writes; stop it, and then run `quoinctl move finish` or remove --follow";
+pub(crate) const FENCE_UNCONFIRMED: &str =
+    "the way back has closed, but etcd has not confirmed its fence, so it may take writes";
 
 /// Runs until dropped.
 pub(crate) async fn run(guarding: &Guarding) -> Infallible {

@@ -23,9 +23,7 @@ pub(super) async fn run(guarding: &Guarding, renewals: &Renewals) -> Infallible 
         let idle_before = renewals.idle_mark();
         let all = guarding.take_census().await.unwrap_or_default();
         let has_renewed = idle_before.is_none() || renewals.idle_mark() != idle_before;
-        // Once etcd is stopped, the operator names a standby in `--follow`.
-        let greeted = session.link.as_ref().map(|it| it.greeted_cluster_id());
-        let is_etcd = greeted == Some(session.mark().source.cluster_id);
+        let is_etcd = session.names_source();
         let endpoints = session.link.iter().flat_map(|it| &it.source.endpoints);
         for (endpoint, census) in endpoints.zip(all) {
             let known = samples.entry(endpoint).or_default();

@@ -123,8 +123,15 @@ impl Link {
         self.greeted_revision.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn greeted_cluster_id(&self) -> u64 {
-        self.greeted_cluster_id.load(Ordering::Relaxed)
+    /// Whether the last cluster that has answered is a standby, which has taken etcd's place.
+    pub(crate) fn has_replaced_etcd(&self) -> bool {
+        self.replaces_etcd(self.greeted_cluster_id.load(Ordering::Relaxed))
+    }
+
+    /// A standby on etcd's hosts, and with its token, has etcd's id too.
+    fn replaces_etcd(&self, cluster_id: u64) -> bool {
+        let mark = self.moving.mark();
+        mark.is_of_etcd() && mark.awaits_switchover() && mark.has_standby(cluster_id)
     }
 
     /// The connection for short calls.
@@ -389,6 +396,7 @@ impl Link {
 
     fn is_source(&self, connection: &Connection) -> bool {
         [0, connection.source.cluster_id].contains(&self.moving.mark().source.cluster_id)
+            && !self.replaces_etcd(connection.source.cluster_id)
     }
 
     async fn reach<T>(

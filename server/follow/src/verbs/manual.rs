@@ -9,7 +9,7 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
-use crate::inbound::{is_restored_source, old_copy};
+use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
 use crate::{notes::Note, outbound::planned_close, release, source::Prefer};
 
@@ -125,14 +125,18 @@ impl Verb {
         let find = async {
             let cluster = self.local.link.as_ref()?.connect_successor().await?;
             let is_restored = is_restored_source(&self.local, &cluster).await.ok()?;
-            is_restored.then_some((cluster.revision().await.ok()?, cluster.endpoint))
+            let effect = match is_own_successor(&self.local, &cluster).await.ok()? {
+                true => "stop it, because a promotion leaves it running",
+                false => "a promotion deposes it",
+            };
+            is_restored.then_some((cluster.revision().await.ok()?, cluster.endpoint, effect))
         };
-        let Ok(Some((reached, endpoint))) = timeout(SUCCESSOR_TIMEOUT, find).await else {
+        let Ok(Some((reached, endpoint, effect))) = timeout(SUCCESSOR_TIMEOUT, find).await else {
             return self.note_lost_restore(revision);
         };
         let text = format!(
             "the source was restored from its archive, and is at revision {reached} at \
-             {endpoint}; a promotion deposes it, and loses its writes since the restore"
+             {endpoint}; {effect}, and loses its writes since the restore"
         );
         self.note(Kind::Obstacle, text);
         u32::try_from((reached - revision).max(0)).unwrap_or(u32::MAX)
@@ -175,6 +179,11 @@ impl Verb {
                  was last seen current {since}"
             ),
         );
+        if Note::SourceTimeline.is_set(&self.local) {
+            let text = "the source has an archive; if `quoinctl archive list URL` shows a later \
+                        revision there, a restore loses less";
+            self.note(Kind::Warning, text);
+        }
         if revision < self.local.revision() {
             let text = "a newer copy is unfinished; the keys that it has changed get their \
                         values of that revision back, with a new mod revision";
@@ -200,6 +209,11 @@ impl Verb {
             Kind::Obstacle,
             "the standby may take writes; stop it for good before you reopen this cluster \
              with --force",
+        );
+        self.note(
+            Kind::Warning,
+            "this cluster lacks the standby's writes and revisions; restart the clients that have \
+             used it",
         );
         if self.may_go_on() {
             self.local.commit(MoveStep::Reopen(())).await?;

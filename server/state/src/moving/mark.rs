@@ -106,6 +106,16 @@ impl MoveMark {
         !self.standbys.is_empty() || self.was_standby() && !self.is_promoted
     }
 
+    /// Whether the cluster is a primary that a standby could take over from now.
+    pub fn awaits_switchover(&self) -> bool {
+        self.phase() == MovePhase::Open && !self.has_way_back() && !self.standbys.is_empty()
+    }
+
+    /// Whether a standby with this cluster id has announced itself.
+    pub fn has_standby(&self, cluster_id: u64) -> bool {
+        self.standbys.iter().any(|it| it.cluster_id == cluster_id)
+    }
+
     /// Whether the rollback window is open.
     pub fn has_way_back(&self) -> bool {
         self.way_back_until != 0

@@ -141,6 +141,10 @@ impl Findings {
         let Some(answer) = &member.answer else {
             let next = match member.error {
                 Some(Error::Handshake { .. }) => "check the scheme, --cacert, --cert and --key",
+                _ if survey.is_stranger(member) => {
+                    "if it was removed, keep it stopped and take it out of --endpoints; otherwise \
+                     check its address, and start it"
+                }
                 _ => {
                     "start it if it is down; otherwise read its log, and give its address from \
                       here in --endpoints, or a longer --dial-timeout"
@@ -416,7 +420,7 @@ impl Findings {
             self.add(
                 "backup-unchecked",
                 "no recent check has read the archive back",
-                next,
+                &format!("compare the leader's clock with this host's, {next}"),
             );
         }
     }
