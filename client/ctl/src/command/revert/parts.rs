@@ -32,10 +32,12 @@ pub(super) async fn check_room(
         .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
         .sum();
     let metrics = Metrics(client.metrics().await.unwrap_or_default());
-    let is_managed = metrics.value("quoin_space_compactions_total").is_some();
-    let (limit, limit_bytes) = match is_managed && is_from_history {
+    // With --listen-client-http-urls, this connection does not tell.
+    let may_be_managed =
+        metrics.member_id().is_none() || metrics.value("quoin_space_compactions_total").is_some();
+    let (limit, limit_bytes) = match may_be_managed && is_from_history {
         true => (
-            "--manage-space",
+            "the threshold of --manage-space",
             status.db_size_quota / 100 * MANAGED_PERCENT_MAX,
         ),
         false => ("the quota", status.db_size_quota),

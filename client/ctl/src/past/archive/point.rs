@@ -75,6 +75,9 @@ impl Point {
                      time. If it was a standby, prefer its source's timeline or archive.",
                 );
             }
+            if catalog.followed_until == Some(i64::MAX) && matches!(target, Target::Latest) {
+                crate::complain("Note: this is a standby's timeline; its source's may be newer.");
+            }
             if point.is_after_end {
                 crate::complain(&format!(
                     "Warning: the archive ends at {}, before the time that was asked for. Any \
