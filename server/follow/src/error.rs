@@ -242,6 +242,14 @@ impl Error {
         )
     }
 
+    /// Whether a member is there, but does not accept this one's login or TLS.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Self::Denied { .. } | Self::Handshake { .. } | Self::Closed(_)
+        )
+    }
+
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, Self::Compacted(_)) || self.says("has been compacted")
     }

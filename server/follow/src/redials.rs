@@ -21,10 +21,14 @@ pub(crate) async fn run(local: &Local) {
     loop {
         sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
-        let errors = match local.needs_source() || mark.awaits_switchover() {
-            true => link.redial(local.needs_source()).await,
+        let is_needed = local.needs_source() || mark.awaits_switchover();
+        let guards_etcd = mark.is_of_etcd() && mark.takes_writes();
+        let mut errors = match is_needed || guards_etcd {
+            true => link.redial(!mark.awaits_switchover()).await,
             false => Vec::new(),
         };
+        // The operator is meant to stop a former etcd. One that refuses still runs, and unguarded.
+        errors.retain(|error| is_needed || error.is_refusal());
         // A follower's leader reports a source that is lost for all.
         let is_unreported = !mark.follows() || current_at > failed_at;
         let lasting = errors
@@ -33,7 +37,7 @@ pub(crate) async fn run(local: &Local) {
         let problem = lasting.map(|error| {
             format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \
-                 election or a switchover needs, so correct that first: {}",
+                 election, a switchover or etcd's fence needs, so correct that first: {}",
                 local.member_id,
                 error_chain(error)
             )

@@ -51,7 +51,7 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
         {
             let is_open = match mark.has_standby(other.source.cluster_id) {
                 true => takes_writes(local, &status),
-                false => status.phase() == MovePhase::Open,
+                false => matches!(status.phase(), MovePhase::None | MovePhase::Open),
             };
             is_split = is_open && is_primary(&local.mark());
         }
@@ -129,7 +129,8 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
 /// Whether the restored `cluster` may be the operator's later choice, so that this one is a lost
 /// primary which has returned. A promotion entitles a cluster to depose its source only once.
 async fn may_have_replaced(local: &Local, cluster: &Connection) -> Result<bool> {
-    let is_failing_over = local.mark().is_promoted && !is_settled(local);
+    let is_failing_over =
+        local.mark().is_promoted && !Note::Undeposed.read(local).starts_with(SETTLED);
     Ok(!is_failing_over || is_own_successor(local, cluster).await?)
 }
 
@@ -205,11 +206,12 @@ pub(crate) fn is_settled(local: &Local) -> bool {
     Note::Undeposed.read(local) == SETTLED
 }
 
+/// A source that takes writes again is watched again, but the note keeps that it was settled once.
 pub(crate) async fn note_undeposed(local: &Local) -> Result<()> {
-    let endpoints = local.link.as_ref().map(|it| it.source.endpoints.join(","));
-    Note::Undeposed
-        .write(local, &endpoints.unwrap_or_default())
-        .await
+    let endpoints = local.link.iter().flat_map(|it| &it.source.endpoints);
+    let settled = is_settled(local).then_some(SETTLED).into_iter();
+    let list = Vec::from_iter(settled.chain(endpoints.map(String::as_str)));
+    Note::Undeposed.write(local, &list.join(",")).await
 }
 
 pub(crate) async fn note_settled(local: &Local) -> Result<()> {

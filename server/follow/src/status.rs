@@ -4,7 +4,7 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
 use crate::member::{Figures, Freshness, Local};
-use crate::{inbound::old_copy, notes::Note, outbound::FENCE_UNCONFIRMED, release};
+use crate::{inbound::old_copy, notes::Note, outbound::is_fence_unconfirmed, release};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
@@ -64,7 +64,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
 fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     let lasting = if mark.takes_writes() && release::is_source_unwatched(local) {
         UNDEPOSED.to_owned()
-    } else if !local.names_source() && mark.takes_writes() && mark.problem != FENCE_UNCONFIRMED {
+    } else if !local.names_source() && mark.takes_writes() && !is_fence_unconfirmed(mark) {
         String::new()
     } else if stray_revisions(local, mark) > 0 && mark.problem.is_empty() {
         format!(
@@ -129,18 +129,13 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         (MovePhase::None, _) => {
             "to move from etcd or to keep a standby, start a new cluster with --follow"
         }
-        (Open, _) if mark.problem == FENCE_UNCONFIRMED => {
-            "stop etcd, and run `quoinctl move finish`"
-        }
-        (Open, _) if has_source && mark.stray_revision != 0 => {
-            "save any writes that only etcd has; then stop etcd, and remove --follow"
-        }
         _ if mark.follows() && Note::KeptRevision.is_set(local) => {
             "if no promotion is under way, `quoinctl move promote` finishes it"
         }
         _ if mark.is_halted && mark.follows() => {
-            "the source may have lost writes that only this cluster has; keep this copy with \
-             `quoinctl move promote`. Or save its snapshot, point the clients at the source, and \
+            "the source may have lost writes that only this cluster has. If no client has written \
+             there since, keep this copy with `quoinctl move promote`. Otherwise that would lose \
+             their writes: save this cluster's snapshot, point the clients at the source, and \
              start this cluster again from empty data directories"
         }
         (Seeding, _) if !has_problem || old_copy::whole_revision(local).is_none() => {
@@ -171,28 +166,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "writes are held until the leader finishes or falls back; if there is no leader, \
              start this cluster's members, and do not lift the fence by hand"
         }
-        (Open, SourceKind::Etcd) if has_source && !mark.standbys.is_empty() => {
-            "stop etcd; before a switchover, --follow must name the standby in its place"
-        }
-        (Open, SourceKind::Etcd) if has_source => {
-            "stop etcd, and remove --follow at the members' next restart"
-        }
-        (Open, SourceKind::Quoin) if release::is_drill(local) => DRILL,
-        (Open, SourceKind::Quoin) if has_problem && release::is_settled(local) => {
-            "correct the problem before you point more clients at this cluster"
-        }
-        (Open, SourceKind::Quoin) if mark.is_promoted && release::is_settled(local) => {
-            "point the clients at this cluster; the old source can follow it from empty data \
-             directories"
-        }
-        (Open, SourceKind::Quoin) if mark.is_promoted => {
-            "point the clients at this cluster; the old source can follow it from empty data \
-             directories, and `quoinctl move finish` gives it up"
-        }
-        (Open, _) if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
-            "clients write to this cluster; `quoinctl move cut` on a standby switches over"
-        }
-        (Open, _) => "the move is complete",
+        (Open, _) => next_when_open(local, mark, has_problem),
         (Fenced, _) => {
             "the standby ends this; if `quoinctl move status` there shows that it follows this \
              cluster, or if it is lost for good, run `quoinctl move abort --force` here"
@@ -202,5 +176,37 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
              cluster's last writes, and it can follow again from empty data directories. If you \
              had given that standby up, stop it instead, and run `quoinctl move abort --force` here"
         }
+    }
+}
+
+fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static str {
+    let has_source = local.names_source();
+    match mark.source.kind() {
+        _ if is_fence_unconfirmed(mark) => "stop etcd, and run `quoinctl move finish`",
+        _ if has_source && mark.stray_revision != 0 => {
+            "save any writes that only etcd has; then stop etcd, and remove --follow"
+        }
+        SourceKind::Etcd if has_source && !mark.standbys.is_empty() => {
+            "stop etcd, and name the standby in --follow instead, as a switchover needs"
+        }
+        SourceKind::Etcd if has_source => {
+            "stop etcd, and remove --follow at the members' next restart"
+        }
+        SourceKind::Quoin if release::is_drill(local) => DRILL,
+        SourceKind::Quoin if has_problem && release::is_settled(local) => {
+            "correct the problem before you point more clients at this cluster"
+        }
+        SourceKind::Quoin if mark.is_promoted && release::is_settled(local) => {
+            "point the clients at this cluster; the old source can follow it from empty data \
+             directories"
+        }
+        SourceKind::Quoin if mark.is_promoted => {
+            "point the clients at this cluster; the old source can follow it from empty data \
+             directories, and `quoinctl move finish` gives it up"
+        }
+        _ if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
+            "clients write to this cluster; `quoinctl move cut` on a standby switches over"
+        }
+        _ => "the move is complete",
     }
 }

@@ -152,6 +152,8 @@ async fn a_standby_keeps_the_writes_that_its_source_has_lost() {
         standby.start_all().unwrap();
         problem(&standby, sign).await;
         eventually(&standby, "move status", "keep this copy").await;
+        let later = put(&source, 0, "other", "3").await;
+        eventually(&standby, "move promote", &format!("up to revision {later}")).await;
         force(&standby, Verb::Promote).await;
         assert_eq!(get(&standby, 0, "tail").await.unwrap(), "lost");
     }

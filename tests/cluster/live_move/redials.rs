@@ -1,9 +1,10 @@
 //! Faults that would show only at the next election or switchover are reported before.
 
+use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{certificates::Authority, http, moving};
 
-use super::support::{ctl, eventually, follow, pair, problem, restart};
+use super::support::{ctl, eventually, follow, force, pair, problem, restart};
 use crate::client_tls::{command, finish};
 
 #[tokio::test]
@@ -65,4 +66,20 @@ async fn the_preflight_check_warns_of_a_primary_that_would_follow_another_cluste
         let (Ok(told) | Err(told)) = ctl(&b, "move rehearse");
         assert_eq!(told.contains("no member here advertises"), warns, "{told}");
     }
+}
+
+#[tokio::test]
+async fn a_former_etcd_that_runs_but_cannot_be_guarded_is_reported() {
+    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    force(&quoin, Verb::Finish).await;
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new(folder.path(), "source").unwrap();
+    let trust = format!("--follow-cacert={}", authority.certificate.display());
+    restart(
+        &mut quoin,
+        &[&follow(&etcd).replace("http:", "https:"), &trust],
+    )
+    .await;
+    problem(&quoin, "cannot make a new connection").await;
 }

@@ -358,10 +358,13 @@ async fn a_primary_whose_user_could_not_follow_after_a_switchover_says_so() {
 #[tokio::test]
 async fn a_cluster_with_data_and_no_role_reports_a_primary_in_its_follow() {
     let (a, _b) = pair(Options::new(1), 1).await;
+    let without_role = Cluster::start(Options::new(1)).await.unwrap();
     let mut restored = Cluster::start(Options::new(1)).await.unwrap();
     put(&restored, 0, "k", "v").await;
-    restart(&mut restored, &[&follow(&a)]).await;
-    problem(&restored, "takes writes too").await;
+    for other in [&a, &without_role] {
+        restart(&mut restored, &[&follow(other)]).await;
+        problem(&restored, "takes writes too").await;
+    }
 }
 
 #[tokio::test]
@@ -439,4 +442,24 @@ async fn a_reopened_primary_cancels_the_watches_from_its_lost_standby() {
     let revision = put(&a, 0, "k", "reopened").await;
     let answer = Watch::open(&a, 0, resumed).await.next().await.unwrap();
     assert_eq!((answer.canceled, answer.compact_revision), (true, revision));
+}
+
+#[tokio::test]
+async fn a_completed_failover_deposes_no_restore_although_its_source_was_open_again() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut a, mut b, _) = pair_with_archive(archive.path()).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    force(&b, Verb::Finish).await;
+    a.start_all().unwrap();
+    moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
+    force(&a, Verb::Abort).await;
+    problem(&b, "takes writes too").await;
+    wait_archived(&a, put(&a, 0, "k", "reopened").await).await;
+    b.kill_all().unwrap();
+    lose_disk(&mut a, 0);
+    restore_despite(&mut a, archive.path(), "deleting the object").await;
+    b.start_all().unwrap();
+    problem(&b, "if it has replaced this one").await;
+    put(&a, 0, "k", "restored").await;
 }

@@ -106,10 +106,20 @@ pub(crate) async fn run(
 /// An operator can still promote a cluster that has stopped following, so it watches its source.
 async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()> {
     while session.mark().is_halted {
-        match source.is_etcd() {
-            true => drop(lift_abandoned_fences(session).await?),
-            false => ancestry::note_fork(session, source).await?,
-        }
+        let revision = match source.is_etcd() {
+            true => {
+                lift_abandoned_fences(session).await?;
+                source.revision().await?
+            }
+            false => {
+                ancestry::note_fork(session, source).await?;
+                let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+                status.revision
+            }
+        };
+        // The source goes on taking writes, and a promotion must name and pass them.
+        session.note_source_revision(revision);
+        session.report(None);
         sleep(TICK).await;
     }
     Ok(())

@@ -8,7 +8,8 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
-use quoin_state::{apply::PLACEHOLDER_TTL, moving::MoveStep};
+use quoin_state::apply::PLACEHOLDER_TTL;
+use quoin_state::moving::{MoveMark, MoveStep};
 use tokio::time::{Instant, timeout};
 
 use super::mirror::{Mirror, OUT_OF_TURN, Progress, settled_at};
@@ -22,9 +23,9 @@ use crate::{notes::Note, session::Session};
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
-/// The mark's problem from the end of a rollback window until the leader has seen the fence again.
-pub(crate) const FENCE_UNCONFIRMED: &str =
-    "the way back has closed, but etcd has not confirmed its fence, so it may take writes";
+/// Ends the mark's problem from the close of a rollback window until the leader has seen the fence.
+const FENCE_UNCONFIRMED: &str = "etcd has not confirmed its fence, so it may take writes";
+const SEPARATOR: &str = ". Also: ";
 
 /// Runs until dropped.
 pub(crate) async fn run(guarding: &Guarding) -> Infallible {
@@ -55,16 +56,22 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
 pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {
     tracing::error!(reason, "the way back to etcd has closed");
     let problem = format!("the way back has closed: {reason}");
-    session.commit(MoveStep::Close(problem)).await
+    session.commit(closing(session, &problem)).await
 }
 
-/// The step that ends the rollback window as planned.
-pub(crate) fn planned_close(local: &Local) -> MoveStep {
-    let may_be_lifted = [Note::ReverseReplication, Note::RollbackBegun].map(|it| it.is_set(local));
-    match local.mark().has_way_back() && may_be_lifted.contains(&true) {
-        true => MoveStep::Close(FENCE_UNCONFIRMED.to_owned()),
-        false => MoveStep::Close(String::new()),
-    }
+/// The step that ends the rollback window. `problem` is empty if that was planned.
+pub(crate) fn closing(local: &Local, problem: &str) -> MoveStep {
+    let notes = [Note::ReverseReplication, Note::RollbackBegun];
+    let may_be_lifted = local.mark().has_way_back() && notes.iter().any(|it| it.is_set(local));
+    MoveStep::Close(match (may_be_lifted, problem) {
+        (false, _) => problem.to_owned(),
+        (true, "") => FENCE_UNCONFIRMED.to_owned(),
+        (true, _) => [problem, FENCE_UNCONFIRMED].join(SEPARATOR),
+    })
+}
+
+pub(crate) fn is_fence_unconfirmed(mark: &MoveMark) -> bool {
+    mark.problem.ends_with(FENCE_UNCONFIRMED)
 }
 
 impl Mirror<'_> {
@@ -81,8 +88,9 @@ impl Mirror<'_> {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
             }
-            if session.mark().problem == FENCE_UNCONFIRMED {
-                session.commit(MoveStep::Close(String::new())).await?;
+            if let Some(rest) = session.mark().problem.strip_suffix(FENCE_UNCONFIRMED) {
+                let rest = rest.trim_end_matches(SEPARATOR).to_owned();
+                session.commit(MoveStep::Close(rest)).await?;
             }
             session.note_current(began);
             return self.renewals.check_alive().map(|()| Progress::Current);

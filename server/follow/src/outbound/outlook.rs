@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 use quoin_base::blocking;
 use tokio::time::{Instant, sleep};
 
-use super::guard::{close, planned_close};
+use super::guard::{close, closing};
 use super::{backlog, mirror::room_below, transaction};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK};
@@ -135,7 +135,7 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
         0 => {
             tracing::warn!("--way-back has run out, so the way back to etcd closes");
-            session.commit(planned_close(session)).await?;
+            session.commit(closing(session, "")).await?;
         }
         left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {
             tracing::warn!(

@@ -11,7 +11,7 @@ use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, outbound::planned_close, release, source::Prefer};
+use crate::{notes::Note, outbound::closing, release, source::Prefer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,11 +41,9 @@ impl Verb {
         let _intake = local.intake.lock().await;
         let (figures, revision) = (local.figures.borrow().clone(), local.revision());
         self.note_loss(&figures)?;
-        if !figures.problem.is_empty() && self.is_source_answering().await {
-            let text = format!(
-                "a cluster answers in the source's place: {}",
-                figures.problem
-            );
+        let problem = crate::status::of(&local).problem;
+        if !problem.is_empty() && self.is_source_answering().await {
+            let text = format!("a cluster answers in the source's place: {problem}");
             self.note(Kind::Warning, text);
         }
         for obstacle in local.own_obstacles() {
@@ -246,7 +244,7 @@ impl Verb {
         // A report of stray revisions or of another history stays until --follow is removed.
         let mark = self.local.mark();
         if mark.stray_revision == 0 && (!mark.is_halted || mark.has_way_back()) {
-            self.local.commit(planned_close(&self.local)).await?;
+            self.local.commit(closing(&self.local, "")).await?;
         }
         let (closed, mut figures) = (Instant::now(), self.local.figures.subscribe());
         let confirmed = timeout(
