@@ -22,12 +22,11 @@ pub(crate) async fn run(local: &Local) {
         sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
         let is_needed = local.needs_source() || mark.awaits_switchover();
-        let guards_etcd = mark.is_of_etcd() && mark.takes_writes();
-        let mut errors = match is_needed || guards_etcd {
-            true => link.redial(!mark.awaits_switchover()).await,
+        let mut errors = match is_needed || local.closed_phase().is_none() {
+            true => link.redial(local.needs_source()).await,
             false => Vec::new(),
         };
-        // The operator is meant to stop a former etcd. One that refuses still runs, and unguarded.
+        // The operator is meant to stop a former source. One that refuses still runs, unwatched.
         errors.retain(|error| is_needed || error.is_refusal());
         // A follower's leader reports a source that is lost for all.
         let is_unreported = !mark.follows() || current_at > failed_at;

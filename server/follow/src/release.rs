@@ -129,8 +129,7 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
 /// Whether the restored `cluster` may be the operator's later choice, so that this one is a lost
 /// primary which has returned. A promotion entitles a cluster to depose its source only once.
 async fn may_have_replaced(local: &Local, cluster: &Connection) -> Result<bool> {
-    let is_failing_over =
-        local.mark().is_promoted && !Note::Undeposed.read(local).starts_with(SETTLED);
+    let is_failing_over = local.mark().is_promoted && !was_settled(local);
     Ok(!is_failing_over || is_own_successor(local, cluster).await?)
 }
 
@@ -204,6 +203,10 @@ fn follows_undeposed(local: &Local) -> bool {
 
 pub(crate) fn is_settled(local: &Local) -> bool {
     Note::Undeposed.read(local) == SETTLED
+}
+
+pub(crate) fn was_settled(local: &Local) -> bool {
+    Note::Undeposed.read(local).starts_with(SETTLED)
 }
 
 /// A source that takes writes again is watched again, but the note keeps that it was settled once.

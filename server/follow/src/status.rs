@@ -193,7 +193,7 @@ fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static
             "stop etcd, and remove --follow at the members' next restart"
         }
         SourceKind::Quoin if release::is_drill(local) => DRILL,
-        SourceKind::Quoin if has_problem && release::is_settled(local) => {
+        SourceKind::Quoin if has_problem && release::was_settled(local) => {
             "correct the problem before you point more clients at this cluster"
         }
         SourceKind::Quoin if mark.is_promoted && release::is_settled(local) => {
