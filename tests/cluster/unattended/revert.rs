@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::ctl;
 use crate::client_tls::command;
-use crate::support::{get, put};
+use crate::support::{CALM, get, put};
 
 fn object(generation: u32, spec: &str) -> String {
     let metadata = json!({"generation": generation, "ownerReferences": [{"controller": true}]});
@@ -53,8 +53,8 @@ async fn controllers_keep_their_objects_and_deletions_are_shown_first() {
 }
 
 #[tokio::test]
-async fn a_revert_above_the_limit_is_made_in_parts() {
-    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+async fn a_revert_above_the_limit_is_made_in_parts_if_every_member_has_room() {
+    let mut cluster = Cluster::start(Options::new(2).flags(CALM)).await.unwrap();
     for number in 0..34 {
         put(
             &cluster,
@@ -68,17 +68,19 @@ async fn a_revert_above_the_limit_is_made_in_parts() {
     put(&cluster, 0, "app/new", "").await;
     let line = "revert --prefix app/ --to=35 --yes";
     assert!(ctl(&cluster, line).unwrap_err().contains("--in-parts"));
+    let smaller = format!("on member {:x}", cluster.member_id(0, 1).await.unwrap());
     let mut run_with = async |flag| {
-        cluster.terminate(0).await.unwrap();
+        cluster.terminate(1).await.unwrap();
         cluster
-            .set_flags(0, &["--quota-backend-bytes=80000000", flag])
+            .set_flags(1, &["--quota-backend-bytes=80000000", flag])
             .unwrap();
-        cluster.start_all().unwrap();
+        cluster.start_member(1).unwrap();
         cluster.wait_ready().await.unwrap();
         ctl(&cluster, &format!("{line} --in-parts"))
     };
     let refusal = run_with("--manage-space").await.unwrap_err();
     assert!(refusal.contains("--manage-space leaves"), "{refusal}");
+    assert!(refusal.contains(&smaller), "{refusal}");
     let told = run_with("--manage-space=false").await.unwrap();
     assert!(
         told.contains("revision 42: 34 put, 1 deleted. --to=37 undoes"),

@@ -2,6 +2,7 @@
 
 mod parts;
 mod plan;
+mod room;
 
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{
@@ -96,7 +97,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         );
     }
     if requests.len() > 1 {
-        parts::check_room(&client, &requests, plan.past_revision.is_some()).await?;
+        room::check(&client, &requests, plan.past_revision.is_some()).await?;
     }
     if !is_sure {
         crate::question::confirm("Revert?")?;

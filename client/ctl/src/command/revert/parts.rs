@@ -2,56 +2,18 @@
 
 use std::collections::HashSet;
 
-use quoin_client::proto::etcdserverpb::{StatusRequest, compare::CompareResult};
+use quoin_client::proto::etcdserverpb::compare::CompareResult;
 use quoin_client::proto::quoinapipb::{Change, RevertRequest, RevertResponse};
 use quoin_client::{Client, Compare, ServerErrorKind, Txn};
 
 use crate::failure::{Failure, STATUS_ERROR};
-use crate::metrics::Metrics;
 use crate::past::comparison::key_of;
 use crate::progress::Progress;
 
-/// What the server charges for a put beside its key and value.
-const PUT_OVERHEAD_BYTES: usize = 256;
-/// `--manage-space` compacts from this share of the quota.
-const MANAGED_PERCENT_MAX: i64 = 80;
 /// Well below the default of `--max-txn-ops`.
 const COMPARES_MAX: usize = 32;
 /// Of one part, if a compaction overtakes each.
 const ATTEMPTS_MAX: usize = 8;
-
-/// A store that fills half-way would need a compaction, which takes both ends of the revert away.
-pub(super) async fn check_room(
-    client: &Client,
-    requests: &[RevertRequest],
-    is_from_history: bool,
-) -> Result<(), Failure> {
-    let status = client.status(StatusRequest {}).await?;
-    let pairs = requests.iter().flat_map(|request| &request.pairs);
-    let bytes: usize = pairs
-        .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
-        .sum();
-    let metrics = Metrics(client.metrics().await.unwrap_or_default());
-    // With --listen-client-http-urls, this connection does not tell.
-    let may_be_managed =
-        metrics.member_id().is_none() || metrics.value("quoin_space_compactions_total").is_some();
-    let (limit, limit_bytes) = match may_be_managed && is_from_history {
-        true => (
-            "the threshold of --manage-space",
-            status.db_size_quota / 100 * MANAGED_PERCENT_MAX,
-        ),
-        false => ("the quota", status.db_size_quota),
-    };
-    let room_bytes = (limit_bytes - status.db_size_in_use).max(0);
-    if status.db_size_quota <= 0 || (bytes as i64) < room_bytes {
-        return Ok(());
-    }
-    let text = format!(
-        "nothing was changed: the revert needs {bytes} bytes, and {limit} leaves {room_bytes}; \
-         raise --quota-backend-bytes, because a compaction would drop the old values"
-    );
-    Err(Failure::new(STATUS_ERROR, text))
-}
 
 /// Returns the sums with the last header, and the revision before the first change.
 pub(super) async fn send(
