@@ -29,6 +29,9 @@ pub enum Error {
     Outdated(u64),
     #[error("{endpoint}: {reason}")]
     NotSent { endpoint: String, reason: String },
+    /// The host is off, or a firewall is in the way.
+    #[error("{endpoint}: {reason}")]
+    Silent { endpoint: String, reason: String },
     /// A member is there, but one side rejects the other's TLS.
     #[error("{endpoint}: {reason}")]
     Handshake { endpoint: String, reason: String },
@@ -142,7 +145,7 @@ pub enum Error {
     DeposedBy(u64),
     #[error(
         "this cluster and its source follow each other, as after the return of an old volume; \
-         promote the one with the later revision"
+         promote the one with the later revision, unless the source follows a copy of this cluster"
     )]
     Ring,
     #[error("loading the snapshot needs {0} bytes free on the members' volumes; make room")]
@@ -236,6 +239,7 @@ impl Error {
             self,
             Self::Call { .. }
                 | Self::NotSent { .. }
+                | Self::Silent { .. }
                 | Self::Handshake { .. }
                 | Self::Denied { .. }
                 | Self::Fence(_)
@@ -248,6 +252,11 @@ impl Error {
             self,
             Self::Denied { .. } | Self::Handshake { .. } | Self::Closed(_)
         )
+    }
+
+    /// Whether a dial that failed like this leaves open if the member still runs.
+    pub(crate) fn is_inconclusive(&self) -> bool {
+        matches!(self, Self::Silent { .. } | Self::Call { .. })
     }
 
     pub(crate) fn is_compacted(&self) -> bool {

@@ -127,7 +127,12 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
         .standbys
         .iter()
         .find(|it| it.instance == standby.instance);
-    if let Some(known) = known.filter(|_| standby.is_promoted) {
+    // After a reopening, a standby that follows again has forgotten its promotion. Its next one is
+    // no repetition.
+    let follows_again = mark.phase() == MovePhase::Open
+        && standby.phase() == MovePhase::Following
+        && mark.standbys.iter().any(is_promotion);
+    if let Some(known) = known.filter(|_| standby.is_promoted || follows_again) {
         // A standby that has returned on an old volume counts its epochs a second time.
         standby.epoch = standby.epoch.max(known.epoch + 1);
     }

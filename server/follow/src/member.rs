@@ -172,6 +172,12 @@ impl Local {
         !self.mark().is_halted && self.figures.borrow().problem.is_empty()
     }
 
+    /// Whether the source has another history. A promotion halts the cluster too.
+    pub(crate) fn has_diverged(&self) -> bool {
+        let mark = self.mark();
+        mark.is_halted && mark.follows() && !Note::KeptRevision.is_set(self)
+    }
+
     /// Fails if a running member lacks `--follow`.
     pub(crate) fn check_flags(&self) -> Result<()> {
         match *self.unconfigured.lock() {

@@ -27,7 +27,13 @@ pub(crate) async fn run(local: &Local) {
             false => Vec::new(),
         };
         // The operator is meant to stop a former source. One that refuses still runs, unwatched.
-        errors.retain(|error| is_needed || error.is_refusal());
+        // So may a silent etcd, whose fence any client can lift.
+        errors
+            .retain(|it| is_needed || it.is_refusal() || mark.is_of_etcd() && it.is_inconclusive());
+        let advice = match is_needed {
+            true => "correct that first",
+            false => "correct that, or remove the flag if that cluster is stopped for good",
+        };
         // A follower's leader reports a source that is lost for all.
         let is_unreported = !mark.follows() || current_at > failed_at;
         let lasting = errors
@@ -36,7 +42,7 @@ pub(crate) async fn run(local: &Local) {
         let problem = lasting.map(|error| {
             format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \
-                 election, a switchover or etcd's fence needs, so correct that first: {}",
+                 election, a switchover or etcd's fence needs, so {advice}: {}",
                 local.member_id,
                 error_chain(error)
             )

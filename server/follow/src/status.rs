@@ -46,6 +46,11 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         source_cluster_id: mark.source.cluster_id,
         next: match phase {
             MovePhase::Open if mark.has_way_back() => next_with_way_back(local, &figures),
+            _ if local.has_diverged() && figures.source_revision > 0 => format!(
+                "{}. The source was last seen at revision {}",
+                next(local, &mark, phase, true),
+                figures.source_revision
+            ),
             _ => next(local, &mark, phase, !figures.problem.is_empty()).to_owned(),
         },
         source_endpoints: endpoints.unwrap_or_default(),
@@ -132,7 +137,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         _ if mark.follows() && Note::KeptRevision.is_set(local) => {
             "if no promotion is under way, `quoinctl move promote` finishes it"
         }
-        _ if mark.is_halted && mark.follows() => {
+        _ if local.has_diverged() => {
             "the source may have lost writes that only this cluster has. If no client has written \
              there since, keep this copy with `quoinctl move promote`. Otherwise that would lose \
              their writes: save this cluster's snapshot, point the clients at the source, and \

@@ -1,5 +1,7 @@
 //! Faults that would show only at the next election or switchover are reported before.
 
+use std::fs;
+
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{certificates::Authority, http, moving};
@@ -82,4 +84,52 @@ async fn a_former_etcd_that_runs_but_cannot_be_guarded_is_reported() {
     )
     .await;
     problem(&quoin, "cannot make a new connection").await;
+}
+
+#[tokio::test]
+async fn a_silent_etcd_does_not_pass_for_a_stopped_one() {
+    let (mut etcd, quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    force(&quoin, Verb::Finish).await;
+    etcd.process(0).unwrap().pause().unwrap();
+    problem(&quoin, "remove the flag if that cluster is stopped").await;
+    etcd.kill_all().unwrap();
+    let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
+    is_well.await.unwrap();
+}
+
+#[tokio::test]
+async fn writes_go_on_after_the_certificate_is_rotated_to_another_user() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new(folder.path(), "source").unwrap();
+    let [server, old, new] = ["server", "old", "new"].map(|it| authority.member(it).unwrap());
+    let options = moving::as_etcd(Options::new(1)).flags(["--bcrypt-cost=4"]);
+    let mut etcd = Cluster::start(options).await.unwrap();
+    let spare = Cluster::prepare(Options::new(1)).unwrap();
+    let secure = spare.url(0).replace("http:", "https:");
+    let flags = [
+        &format!("--listen-client-urls={},{secure}", etcd.url(0)),
+        &format!("--cert-file={}", server.certificate.display()),
+        &format!("--key-file={}", server.key.display()),
+        &format!("--trusted-ca-file={}", authority.certificate.display()),
+        "--client-cert-auth",
+    ];
+    restart(&mut etcd, &flags).await;
+    for user in ["root", "old", "new"] {
+        ctl(&etcd, &format!("user add {user}:secret")).unwrap();
+        ctl(&etcd, &format!("user grant-role {user} root")).unwrap();
+    }
+    let options = Options::new(1).flags([
+        format!("--follow-cert={}", old.certificate.display()),
+        format!("--follow-key={}", old.key.display()),
+        format!("--follow-cacert={}", authority.certificate.display()),
+    ]);
+    let quoin = moving::start_follower(options, &[secure]).await.unwrap();
+    ctl(&etcd, "auth enable").unwrap();
+    eventually(&quoin, "--user=root:secret put k before", "OK").await;
+    fs::rename(new.certificate, old.certificate).unwrap();
+    fs::rename(new.key, old.key).unwrap();
+    ctl(&etcd, "--user=root:secret user delete old").unwrap();
+    eventually(&quoin, "--user=root:secret put k after", "OK").await;
+    assert_eq!(ctl(&etcd, "--user=root:secret get k").unwrap(), "k\nafter");
 }

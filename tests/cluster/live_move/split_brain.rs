@@ -463,3 +463,47 @@ async fn a_completed_failover_deposes_no_restore_although_its_source_was_open_ag
     problem(&b, "if it has replaced this one").await;
     put(&a, 0, "k", "restored").await;
 }
+
+#[tokio::test]
+async fn a_standby_that_is_ahead_of_its_forked_primary_does_not_understate_the_loss() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut a).await;
+    let copied = fill(&a, "lost", 3).await;
+    assert_same(&a, &b).await;
+    return_on_copy(&mut a);
+    problem(&b, "another history").await;
+    let reused = put(&a, 0, "k", "forked").await;
+    assert!(reused < copied);
+    eventually(
+        &b,
+        "move status",
+        &format!("last seen at revision {reused}"),
+    )
+    .await;
+    eventually(&b, "move status", "0 revisions or more").await;
+    let told = ctl(&b, "move promote --yes").unwrap();
+    assert!(
+        told.contains(&format!("can include revisions up to {copied}")),
+        "{told}"
+    );
+}
+
+#[tokio::test]
+async fn a_standby_that_has_forgotten_its_promotion_deposes_its_reopened_primary_again() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut b).await;
+    for round in ["first", "second"] {
+        a.kill_all().unwrap();
+        force(&b, Verb::Promote).await;
+        a.start_all().unwrap();
+        moving::wait_phase(&a, MovePhase::Deposed)
+            .await
+            .expect(round);
+        if round == "first" {
+            return_on_copy(&mut b);
+            force(&a, Verb::Abort).await;
+            put(&a, 0, "k", "reopened").await;
+            assert_same(&a, &b).await;
+        }
+    }
+}

@@ -156,7 +156,7 @@ async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
     session.note_source_revision(revision);
     match revision < session.revision() && !mark.is_halted {
         true => Err(Error::Diverged(format!(
-            "it is back at revision {revision}"
+            "it had gone back to revision {revision}"
         ))),
         false => Ok(id),
     }
@@ -273,6 +273,7 @@ impl Following {
         let session = &self.session;
         let (mut probes, mut answered) = (VecDeque::new(), Instant::now());
         loop {
+            self.source.check_identity()?;
             let asked = Instant::now();
             match self.ask_revision(asked).await {
                 Ok((revision, as_of)) => {

@@ -24,6 +24,7 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
 /// Ends the mark's problem from the close of a rollback window until the leader has seen the fence.
+/// The text is stored and matched, so it cannot change (docs/formats/move.md).
 const FENCE_UNCONFIRMED: &str = "etcd has not confirmed its fence, so it may take writes";
 const SEPARATOR: &str = ". Also: ";
 
@@ -32,10 +33,17 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
     let (session, renewals) = (&guarding.session, &Renewals::default());
     let mut mirror = Mirror::new(guarding, renewals);
     let rounds = async {
+        let mut failures_count = 0_u64;
         loop {
             let result = Box::pin(mirror.round()).await;
-            // Without a way back, the operator is meant to stop etcd.
-            let error = (result.as_ref().err()).filter(|_| session.mark().has_way_back());
+            // Without a way back, the operator is meant to stop etcd, which fails one round's
+            // calls. `redials` judges an etcd that takes no connection, and no replay is due.
+            failures_count = match &result {
+                Ok(_) | Err(Error::Unreachable(_) | Error::HeldBack(_)) => 0,
+                Err(_) => failures_count + 1,
+            };
+            let is_problem = failures_count > 1 || session.mark().has_way_back();
+            let error = result.as_ref().err().filter(|_| is_problem);
             session.report(error);
             let lasting = error.filter(|it| mirror.is_lasting(it));
             *guarding.obstacle.lock() = lasting.map(Error::to_string);

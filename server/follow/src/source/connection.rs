@@ -1,8 +1,8 @@
 //! A connection to one member of the source, which logs in again when its token has expired.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,15 +25,17 @@ const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(super) const AUTH_IS_OFF: &str = "authentication is not enabled";
 /// The ends of the errors with which etcd refuses a credential. Such a call has had no effect.
-const DENIALS: [&str; 7] = [
+const DENIALS: [&str; 5] = [
     "user name not found",
     "auth: user not found",
     "invalid auth token",
     "user name is empty",
     "permission denied",
-    "revision of auth store is old",
-    "revision in header is old",
 ];
+/// The same for a call that a change of any user or role has overtaken.
+const RACES: [&str; 2] = ["revision of auth store is old", "revision in header is old"];
+/// A younger connection is kept after a denial, so that clients' retries cost no handshake each.
+const IDENTITY_AGE_MIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -48,7 +50,10 @@ pub(crate) struct Connection {
     pub(crate) version: String,
     wire: Box<dyn Wire>,
     account: Arc<Account>,
+    opened: Instant,
     is_broken: AtomicBool,
+    /// Why the source has refused the user that this connection's certificate names.
+    denial: OnceLock<String>,
 }
 
 /// The login that all connections of a member share.
@@ -95,7 +100,9 @@ impl Connection {
             version: String::new(),
             wire,
             account,
+            opened: Instant::now(),
             is_broken: false.into(),
+            denial: OnceLock::new(),
         }
     }
 
@@ -106,6 +113,16 @@ impl Connection {
 
     pub(crate) fn give_up(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails once the source has refused this connection's user, in anybody's call.
+    pub(crate) fn check_identity(&self) -> Result<()> {
+        self.denial.get().map_or(Ok(()), |reason| {
+            Err(Error::Denied {
+                endpoint: self.endpoint.clone(),
+                reason: reason.clone(),
+            })
+        })
     }
 
     /// Makes a call with one reply.
@@ -153,7 +170,7 @@ impl Connection {
             self.give_up();
         }
         let endpoint = self.endpoint.clone();
-        match DENIALS.iter().any(|text| status.message().ends_with(text)) {
+        match ends_in(status.message(), &DENIALS) || ends_in(status.message(), &RACES) {
             true => Error::Denied {
                 endpoint,
                 reason: status.message().to_owned(),
@@ -195,6 +212,14 @@ impl Connection {
         match (send(token.clone()).await, &self.account.login) {
             (Err(Error::Denied { .. }), Some(login)) => {
                 send(self.log_in(login, token).await?).await
+            }
+            (Err(Error::Denied { endpoint, reason }), None)
+                if self.opened.elapsed() > IDENTITY_AGE_MIN && !ends_in(&reason, &RACES) =>
+            {
+                // The handshake has fixed the user, so only a new one shows a rotated certificate.
+                self.denial.get_or_init(|| reason.clone());
+                self.give_up();
+                Err(Error::Denied { endpoint, reason })
             }
             (answer, _) => answer,
         }
@@ -280,4 +305,8 @@ impl Connection {
             reason: reason.to_owned(),
         }
     }
+}
+
+fn ends_in(message: &str, ends: &[&str]) -> bool {
+    ends.iter().any(|end| message.ends_with(end))
 }

@@ -1,7 +1,7 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt, StreamExt,
@@ -404,19 +404,23 @@ impl Link {
         position: usize,
         dial: BoxFuture<'_, std::io::Result<T>>,
     ) -> Result<T> {
-        let failed = |reason: &dyn fmt::Display| Error::NotSent {
-            endpoint: self.source.endpoints[position].clone(),
-            reason: reason.to_string(),
+        use std::io::ErrorKind::{
+            HostUnreachable, InvalidData, NetworkUnreachable, PermissionDenied,
         };
-        let reached = timeout(DIAL_TIMEOUT, dial)
-            .await
-            .map_err(|_| failed(&format_args!("no answer within {DIAL_TIMEOUT:?}")))?;
-        reached.map_err(|error| match error.kind() {
-            std::io::ErrorKind::InvalidData => Error::Handshake {
-                endpoint: self.source.endpoints[position].clone(),
-                reason: error_chain(&error),
-            },
-            _ => failed(&error_chain(&error)),
+        let endpoint = self.source.endpoints[position].clone();
+        let Ok(reached) = timeout(DIAL_TIMEOUT, dial).await else {
+            let reason = format!("no answer within {DIAL_TIMEOUT:?}");
+            return Err(Error::Silent { endpoint, reason });
+        };
+        reached.map_err(|error| {
+            let reason = error_chain(&error);
+            match error.kind() {
+                HostUnreachable | NetworkUnreachable | PermissionDenied => {
+                    Error::Silent { endpoint, reason }
+                }
+                InvalidData => Error::Handshake { endpoint, reason },
+                _ => Error::NotSent { endpoint, reason },
+            }
         })
     }
 }

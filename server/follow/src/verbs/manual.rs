@@ -43,7 +43,10 @@ impl Verb {
         self.note_loss(&figures)?;
         let problem = crate::status::of(&local).problem;
         if !problem.is_empty() && self.is_source_answering().await {
-            let text = format!("a cluster answers in the source's place: {problem}");
+            let text = format!(
+                "a cluster answers in the source's place, and may have reused earlier revisions, \
+                 so save its snapshot; the problem is: {problem}"
+            );
             self.note(Kind::Warning, text);
         }
         for obstacle in local.own_obstacles() {
@@ -170,13 +173,16 @@ impl Verb {
             true => format!(", at least up to revision {}", figures.source_revision),
             false => String::new(),
         };
-        self.note(
-            Kind::Obstacle,
-            format!(
-                "all that the source did after revision {revision} is lost{known}; this cluster \
-                 was last seen current {since}"
+        let loss = match self.local.has_diverged() {
+            // The source has used this cluster's last revisions a second time.
+            true => format!(
+                "all that the source did since it diverged is lost{known}. That can include \
+                 revisions up to {revision}, so save its snapshot and compare all keys"
             ),
-        );
+            false => format!("all that the source did after revision {revision} is lost{known}"),
+        };
+        let text = format!("{loss}; this cluster was last seen current {since}");
+        self.note(Kind::Obstacle, text);
         if Note::SourceTimeline.is_set(&self.local) {
             let text = "the source has an archive; if `quoinctl archive list URL` shows a later \
                         revision there, a restore loses less";

@@ -7,6 +7,8 @@ import { count, duration, plural, time } from "./format.js";
 
 /** @type {Record<string, "good" | "bad">} */
 const TONES = { following: "good", open: "good", fenced: "bad", deposed: "bad" };
+/** The leader probes its source each second. */
+const LAG_MILLIS_MAX = 2000;
 const READ_ONLY = "Keys are listed flat; history, changes, leases and edits are refused.";
 
 /** @param {Move} move */
@@ -19,7 +21,11 @@ export function moveCard(move) {
   // Once --follow is removed, a finished move leaves only its phase behind.
   if (!phase || (phase === "open" && !source_endpoints && !way_back_until)) return null;
   const receives = phase === "following" || !!way_back_until || !!move.lag_revisions;
-  const lag = lag_millis || move.lag_revisions ? plural(move.lag_revisions, "revision") : "Unknown";
+  // A source that is unreachable, or has another history, takes writes that nobody here counts.
+  const isCurrent = !!lag_millis && +lag_millis <= LAG_MILLIS_MAX;
+  const bound = phase === "following" && move.problem && !isCurrent ? " or more" : "";
+  const known = plural(move.lag_revisions, "revision") + bound;
+  const lag = lag_millis || move.lag_revisions ? known : "Unknown";
   return card(
     "Move",
     [badge(phase, move.problem ? "bad" : (TONES[phase] ?? "warn"))],

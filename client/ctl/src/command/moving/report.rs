@@ -7,6 +7,7 @@ use quoin_client::proto::quoinapipb::{
 };
 use serde_json::{Value, json};
 
+use super::status::LAG_MILLIS_MAX;
 use crate::failure::Failure;
 use crate::output::{self, plain};
 use crate::past::moment::time_text;
@@ -86,12 +87,17 @@ pub(super) fn phase(status: &MoveStatusResponse) -> String {
 pub(super) fn lag(status: &MoveStatusResponse) -> Option<String> {
     let revisions = status.lag_revisions;
     let receives = status.phase() == MovePhase::Following || status.way_back_until != 0;
+    // A source that is unreachable, or has another history, takes writes that nobody here counts.
+    let is_blind = status.phase() == MovePhase::Following
+        && !status.problem.is_empty()
+        && status.lag_millis.is_none_or(|it| it > LAG_MILLIS_MAX);
+    let bound = if is_blind { " or more" } else { "" };
     match status.lag_millis {
         Some(millis) => Some(format!(
-            "{revisions} revisions, seen current {:.1} s ago",
+            "{revisions} revisions{bound}, seen current {:.1} s ago",
             millis as f64 / 1000.0
         )),
-        None if revisions > 0 => Some(format!("{revisions} revisions")),
+        None if revisions > 0 => Some(format!("{revisions} revisions{bound}")),
         None => receives.then(|| "unknown".to_owned()),
     }
 }

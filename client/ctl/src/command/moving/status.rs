@@ -15,7 +15,7 @@ use crate::progress::Progress;
 
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// The leader probes its source each second, so a current copy reports up to that and a round trip.
-const LAG_MILLIS_MAX: u64 = 2000;
+pub(super) const LAG_MILLIS_MAX: u64 = 2000;
 
 /// Shows the activity as progress, and each new problem as a line.
 pub(super) struct Monitor {
