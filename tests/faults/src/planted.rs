@@ -10,7 +10,7 @@ use quoin_failpoint::{Listed, PLANTS, VARIABLE};
 
 use crate::{
     Result,
-    simulation::{Plant, Settings, run_apart},
+    simulation::{Plant, Settings, Situation, run_apart},
     soak::{
         client::PAUSE_MAX,
         fault::Fault,
@@ -58,8 +58,18 @@ fn hunt(listed: &Listed) -> Hunt {
         says: listed.says,
         settings: Settings {
             armed: format!("{}=on", listed.name),
+            situation: situation_of(listed.name),
             ..Settings::default()
         },
+    }
+}
+
+/// What must happen before `bug` can show, where too few seeds draw it.
+fn situation_of(bug: &str) -> Option<Situation> {
+    match bug {
+        "raft-read-without-quorum" | "apply-expiry-of-old-leader" => Some(Situation::StaleLeader),
+        "raft-fork-unnoticed" => Some(Situation::RolledBackVolumes),
+        _ => None,
     }
 }
 

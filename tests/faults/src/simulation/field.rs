@@ -58,6 +58,7 @@ impl World {
                 }
             }
             Situation::SmallQuota => self.expect_alarm_to_end(leader),
+            Situation::StaleLeader => self.outlive_term(),
             Situation::Priorities => self.expect_highest_priority_to_lead(),
             _ => {}
         }

@@ -48,6 +48,15 @@ impl Holder {
         }
     }
 
+    /// Holds one lease, and begins to renew it when only a new leader can still know it.
+    pub(super) async fn renew_late(mut self) {
+        if let Some(lease) = self.grant().await {
+            tokio::time::sleep(Duration::from_nanos(lease.history.ttl)).await;
+            let lease = self.hold(lease).await;
+            self.shared.leases.lock().push(lease);
+        }
+    }
+
     async fn grant(&mut self) -> Option<LeaseRun> {
         let id = i64::try_from(self.shared.new_number()).unwrap_or(i64::MAX);
         let request = LeaseGrantRequest {

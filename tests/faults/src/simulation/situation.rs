@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use super::asking::Asker;
+use super::leases::Holder;
 use super::member::SimulatedMember;
-use super::nemesis::{DISCARD_MAX, Fault, Victim};
+use super::nemesis::{DISCARD_MAX, Fault, Shape, Victim};
 use super::world::World;
 
 /// A rare situation.
@@ -19,6 +20,8 @@ pub enum Situation {
     Strangers,
     /// The leader's connections lose frames of the last put, so that no later append shows the gap.
     LostFrames,
+    /// A leader with a crawling clock is cut off, and believes in its term beside its successor.
+    StaleLeader,
     /// Connections with one member can be opened in one direction only.
     OneWayDialling,
     /// The leader's name leads to another member.
@@ -69,7 +72,7 @@ pub enum Situation {
 
 impl Situation {
     /// Those that a run begins with (`field`). Some seeds have one without the setting.
-    pub const OF_THE_FIELD: [Self; 9] = [
+    pub const OF_THE_FIELD: [Self; 10] = [
         Self::OneWayDialling,
         Self::SlowDisks,
         Self::Blips,
@@ -79,6 +82,7 @@ impl Situation {
         Self::LeaderNameAstray,
         Self::DataDiskHangs,
         Self::SmallQuota,
+        Self::StaleLeader,
     ];
 
     /// Those with two clusters (`pair`).
@@ -142,6 +146,31 @@ impl World {
         self.run_until(until, |it| put.is_finished() && it.record.now() > healed);
     }
 
+    /// The leader outlives its term, as on a throttled virtual machine. Leases run out on it that
+    /// their holders renew with its successor. Counts `two-leaders` if both have led at once.
+    pub(super) fn outlive_term(&mut self) {
+        for _ in 0..LATE_HOLDERS_COUNT {
+            let holder = Holder::new(Arc::clone(&self.clients.shared), self.random.fork());
+            self.clients.spawn(holder.renew_late());
+            self.run_until(self.record.now() + LATE_HOLDERS_GAP, |_| false);
+        }
+        let victim = Victim::Leader;
+        let per_mille = CRAWL_PER_MILLE;
+        self.strike(Fault::Clock { victim, per_mille });
+        if self.random.chance(500) {
+            // A leader that hands over appends nothing, and forwards its proposals afterwards.
+            self.strike(Fault::Transfer);
+        }
+        self.strike(Fault::Cut(Shape::Isolated(victim)));
+        self.run_until(self.record.now() + STALE_MS, |_| false);
+        let leaders = self.members.values().filter(|it| it.is_leader());
+        if leaders.count() > 1 {
+            self.record.count("two-leaders");
+        }
+        self.clocks.clear();
+        self.strike(Fault::Heal);
+    }
+
     /// Hangs all disks and begins a put. Counts `late-put` if the put still waits on return, and
     /// `late-put-in-history` once its client has recorded it.
     pub(super) fn begin_late_put(&mut self) {
@@ -172,6 +201,12 @@ impl World {
     }
 }
 
+const LATE_HOLDERS_COUNT: u64 = 12;
+/// Milliseconds between their grants, so that the first leases run out as the last is granted.
+const LATE_HOLDERS_GAP: u64 = 170;
+/// On a clock of this speed, `STALE_MS` are less than the election timeout.
+const CRAWL_PER_MILLE: u64 = 150;
+const STALE_MS: u64 = 4000;
 const STRANGERS_COUNT: u64 = 3;
 /// Half of it is longer than a put on working disks; all of it causes no election.
 const HANG_MS: u64 = 400;

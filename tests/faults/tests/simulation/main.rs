@@ -335,6 +335,13 @@ fn assert_harmless_unless(accident: Situation, bug: &str, first: u64, sign: &str
 }
 
 #[test]
+fn a_stale_leader_serves_no_read_and_ends_no_lease() {
+    let stale = Situation::StaleLeader;
+    assert_harmless_unless(stale, "raft-read-without-quorum", 1, "revision");
+    assert_harmless_unless(stale, "apply-expiry-of-old-leader", 1, "before its time");
+}
+
+#[test]
 fn rolled_back_volumes_overwrite_no_survivor() {
     assert_harmless_unless(
         Situation::RolledBackVolumes,
