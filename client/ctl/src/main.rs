@@ -19,6 +19,7 @@ mod link_findings;
 mod log;
 mod member_name;
 mod metrics;
+mod one_member;
 mod output;
 mod password;
 mod past;

@@ -6,15 +6,16 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::join_all;
 use quoin_client::Client;
 use quoin_client::proto::etcdserverpb::{
     Member, MemberListRequest, MemberListResponse, MemberRemoveRequest,
 };
 
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_ERROR, describe};
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
+use crate::one_member;
 use crate::output::{Printer, Reply};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
@@ -105,7 +106,8 @@ async fn next_removal(
     }
     let cluster_id = list.header.unwrap_or_default().cluster_id;
     let voters = || members.iter().filter(|member| !member.is_learner);
-    let probes = join_all(voters().map(|voter| probe(client, voter, cluster_id))).await;
+    let probe = |voter| one_member::reach(client, voter, cluster_id, LINEARIZABLE);
+    let probes = join_all(voters().map(probe)).await;
     let mut retained = None;
     for (voter, probe) in voters().zip(probes) {
         match (names.contains(&voter.name), probe) {
@@ -122,30 +124,6 @@ async fn next_removal(
     }
     let retained = retained.ok_or_else(|| refusal("only learners would stay; name a voter"))?;
     Ok(Some((next.id, retained)))
-}
-
-/// A client for `member` alone, if that very member answers a linearizable read.
-async fn probe(cluster: &Client, member: &Member, cluster_id: u64) -> Result<Client, Failure> {
-    let unhealthy = |text: String| Failure::new(STATUS_ERROR, text);
-    if member.client_urls.is_empty() {
-        return Err(unhealthy("it has published no client URLs".to_owned()));
-    }
-    let probes = member.client_urls.iter().map(|url| {
-        Box::pin(async move {
-            let failed = |error| unhealthy(format!("{url:?}: {}", describe(&error)));
-            let client = cluster
-                .with_advertised(url, cluster_id)
-                .await
-                .map_err(failed)?;
-            let reply = client.member_list(LINEARIZABLE).await.map_err(failed)?;
-            let header = reply.header.unwrap_or_default();
-            match (header.cluster_id, header.member_id) == (cluster_id, member.id) {
-                true => Ok(client),
-                false => Err(unhealthy(format!("another member answers at {url:?}"))),
-            }
-        })
-    });
-    Ok(select_ok(probes).await?.0)
 }
 
 const LINEARIZABLE: MemberListRequest = MemberListRequest { linearizable: true };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
 use quoin_client::proto::quoinapipb::RevertRequest;
 use quoin_client::{Client, Error};
@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::metrics::Metrics;
+use crate::one_member;
 
 /// What the server charges for a put beside its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
@@ -36,17 +37,18 @@ pub(super) async fn check(
         rooms[0].member_id,
     );
     let is_due = |it: &&Member| it.id != asked_id && !it.client_urls.is_empty();
-    let ask = async |url: &String| {
-        let member = client.with_advertised(url, cluster_id).await?;
-        Room::ask(&member, is_from_history).await
+    let ask = async |member| {
+        let request = MemberListRequest::default();
+        let alone = one_member::reach(client, member, cluster_id, request)
+            .await
+            .ok()?;
+        Room::ask(&alone, is_from_history).await.ok()
     };
-    let answers = list.members.iter().filter(is_due).map(async |member| {
-        let first = select_ok(member.client_urls.iter().map(|url| Box::pin(ask(url))));
-        (member, timeout(MEMBER_TIMEOUT, first).await)
-    });
+    let others = list.members.iter().filter(is_due);
+    let answers = others.map(async |member| (member, timeout(MEMBER_TIMEOUT, ask(member)).await));
     for (member, answer) in join_all(answers).await {
         match answer {
-            Ok(Ok((room, _))) if room.member_id == member.id => rooms.push(room),
+            Ok(Some(room)) if room.member_id == member.id => rooms.push(room),
             _ => crate::complain(&format!(
                 "Member {:x} does not answer at its client URLs, so its quota is unchecked.",
                 member.id
