@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
+use crate::rival;
 use crate::tail::Tail;
 use crate::users::{FeedChanges, Users};
 
@@ -123,6 +124,10 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
     let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
     let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);
+    // A promotion that is recorded now would not depose this cluster when it opens in a moment.
+    if standby.is_promoted && matches!(mark.phase(), MovePhase::Cutting | MovePhase::Returning) {
+        return Err(Error::Busy);
+    }
     let known = mark
         .standbys
         .iter()
@@ -146,6 +151,7 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
             .await?;
     }
     local.moving.hear_standby();
+    rival::hear(local, &standby);
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.
     confirm(local).await?;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Error, Result};
-use crate::member::{Concern, Local, TICK, step};
+use crate::member::{Local, TICK, step};
 use crate::outbound::{self, Guarding};
 use crate::{inbound, notes::Note, release, session::Session, verbs::Work};
 
@@ -98,9 +98,10 @@ async fn run_session(
         let watching = Box::pin(release::watch_standby(local));
         tokio::select! {
             biased;
-            () = duty_ends(local, Duty::None) => local.set_concern(Concern::Split, None),
+            () = duty_ends(local, Duty::None) => {}
             never = watching, if local.link.is_some() => match never {},
         }
+        local.figures.send_modify(|it| it.concerns.clear());
     }
     let session = Session::attach(local, term).await?;
     let (duty, _ends) = (duty(local), session.ended.drop_guard_ref());

@@ -35,6 +35,8 @@ pub(crate) struct Local {
     pub(crate) redial_failure: parking_lot::Mutex<Option<String>>,
     /// On the leader: the last such failure that another member has told it, and when.
     pub(crate) peer_redial_failure: parking_lot::Mutex<Option<(String, Instant)>>,
+    /// On the leader: the id of a promoted standby that has deposed nobody, and its last call.
+    pub(crate) rival: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
     /// A stream that a verb has opened for the next session.
@@ -80,6 +82,7 @@ pub(crate) enum Freshness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Concern {
     Split,
+    Rival,
     Overtaken,
     Users,
     Alarm,
@@ -114,6 +117,7 @@ impl Local {
             unconfigured: None.into(),
             redial_failure: None.into(),
             peer_redial_failure: None.into(),
+            rival: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
             next_stream: None.into(),
@@ -321,19 +325,19 @@ impl Local {
         *self.window_end.lock() = Some((until, Instant::now() + left));
     }
 
-    /// To be called at each tick.
-    pub(crate) fn sample_revision(&self) {
+    /// Takes the leader's figures at each tick. A member's own would count its catch-up as writes.
+    pub(crate) fn sample_revision(&self, phase: MovePhase, revision: i64) {
         let mut revisions = self.revisions.lock();
-        revisions.push_front((Instant::now(), self.revision()));
+        revisions.push_front((Instant::now(), revision));
         // A seed's revisions are no new writes.
-        let is_seeding = self.phase() == MovePhase::Seeding;
+        let is_seeding = phase == MovePhase::Seeding;
         revisions.truncate(if is_seeding { 0 } else { RATE_SAMPLES });
     }
 
     /// Revisions a second, lately.
     pub(crate) fn write_rate(&self) -> f64 {
         let rate = |&(at, revision): &(Instant, i64)| {
-            (self.revision() - revision) as f64 / at.elapsed().max(TICK).as_secs_f64()
+            (self.revision() - revision).max(0) as f64 / at.elapsed().max(TICK).as_secs_f64()
         };
         self.revisions.lock().back().map_or(0.0, rate)
     }

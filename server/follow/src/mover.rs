@@ -421,7 +421,9 @@ impl Mover {
                 .moving
                 .wait_for(|_| local.link.is_some() || local.needs_source())
                 .await;
-            local.sample_revision();
+            if local.term().is_some() {
+                local.sample_revision(local.phase(), local.revision());
+            }
             let (asked, epoch) = (Instant::now(), local.mark().epoch);
             let question = Question {
                 member_id: local.member_id,
@@ -434,6 +436,7 @@ impl Mover {
                 && let Ok(answer) = self.ask(&question).await
                 && local.term().is_none()
             {
+                local.sample_revision(answer.status.phase(), answer.status.revision);
                 local.figures.send_modify(|it| answer.update(it, asked));
                 if let Some(seconds) = answer.window_left_seconds {
                     let left = Duration::from_secs(seconds.into());

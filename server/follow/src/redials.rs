@@ -31,6 +31,9 @@ pub(crate) async fn run(local: &Local) {
         errors
             .retain(|it| is_needed || it.is_refusal() || mark.is_of_etcd() && it.is_inconclusive());
         let advice = match is_needed {
+            true if mark.is_of_etcd() && !local.needs_source() => {
+                "correct that, or name the standby there if it still names a stopped etcd"
+            }
             true => "correct that first",
             false => "correct that, or remove the flag if that cluster is stopped for good",
         };

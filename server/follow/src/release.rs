@@ -11,7 +11,7 @@ use crate::error::{Error, Result, SPLIT_ADVICE};
 use crate::inbound::{is_own_successor, is_restored_source};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, path};
-use crate::{notes::Note, session::Session};
+use crate::{notes::Note, rival, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
     loop {
         local.moving.wait_for(is_primary).await;
         sleep(WATCH_PAUSE).await;
-        let (mark, mut is_split) = (local.mark(), false);
+        let (mark, mut is_split, mut seen) = (local.mark(), false, None);
         if let Ok(link) = local.link()
             && let Ok(other) = link.source_or_successor().await
             && !other.is_etcd()
@@ -54,7 +54,9 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
                 false => matches!(status.phase(), MovePhase::None | MovePhase::Open),
             };
             is_split = is_open && is_primary(&local.mark());
+            seen = Some(status);
         }
+        rival::relay(local, seen.as_ref());
         let text = || {
             format!(
                 "the cluster in --follow, or a cluster that it follows now, takes writes too; \
@@ -139,6 +141,7 @@ async fn may_be_open(local: &Local) -> Result<bool> {
         Ok(cluster) => check_source(local, &cluster).await,
         Err(_) => {
             local.set_concern(Concern::Overtaken, None);
+            rival::relay(local, None);
             Ok(is_failover(local) && link.is_answered().await)
         }
     }
@@ -148,6 +151,7 @@ async fn may_be_open(local: &Local) -> Result<bool> {
 async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
     let status = source.call(path::MOVE_STATUS, &()).await?;
     report_later_revisions(local, &status);
+    rival::relay(local, Some(&status));
     Ok(takes_writes(local, &status))
 }
 

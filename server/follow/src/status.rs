@@ -4,10 +4,12 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
 use crate::member::{Figures, Freshness, Local};
-use crate::{inbound::old_copy, notes::Note, outbound::is_fence_unconfirmed, release};
+use crate::{inbound::old_copy, notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
+const RIVAL: &str = "save a snapshot of the side that you give up, and stop it; if that is this \
+    cluster, stop any source that it follows too. It can follow the other from empty directories";
 const DRILL: &str = "this cluster was promoted without --follow, as in a drill, and lacks the \
     source's writes since; point the clients at it only if the source and its archive are lost";
 const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
@@ -45,6 +47,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         source_kind: mark.source.kind,
         source_cluster_id: mark.source.cluster_id,
         next: match phase {
+            _ if rival::problem(local).is_some() => RIVAL.to_owned(),
             MovePhase::Open if mark.has_way_back() => next_with_way_back(local, &figures),
             _ if local.has_diverged() && figures.source_revision > 0 => format!(
                 "{}. The source was last seen at revision {}",
@@ -83,10 +86,11 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     };
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
     let stale = (*local.users.borrow() == Freshness::Stale).then_some(&stale);
-    let redial = local.redial_problem();
+    let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
         .into_iter()
+        .chain(&rival)
         .chain(stale)
         .chain(&redial)
         .chain(figures.concerns.values());
@@ -189,7 +193,9 @@ fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static
     match mark.source.kind() {
         _ if is_fence_unconfirmed(mark) => "stop etcd, and run `quoinctl move finish`",
         _ if has_source && mark.stray_revision != 0 => {
-            "save any writes that only etcd has; then stop etcd, and remove --follow"
+            "save any writes that only etcd has; then stop etcd, and remove --follow. If these \
+             volumes are from before a `quoinctl move back`, save this cluster's snapshot and stop \
+             it instead, and run `etcdctl alarm disarm`"
         }
         SourceKind::Etcd if has_source && !mark.standbys.is_empty() => {
             "stop etcd, and name the standby in --follow instead, as a switchover needs"

@@ -31,7 +31,7 @@ async fn wait_marked(client: &Client, condition: impl Fn(&RevisionAtResponse) ->
 }
 
 /// The time at which the cluster has marked its present revision.
-pub(super) async fn marked_time(cluster: &Cluster) -> String {
+pub(crate) async fn marked_time(cluster: &Cluster) -> String {
     let client = Client::new(Config::new(cluster.urls())).unwrap();
     let revision = revision(cluster, 0).await;
     let time = wait_marked(&client, |it| it.revision == revision).await;

@@ -1,7 +1,7 @@
 //! quoinctl on a continuous backup: restores, the time machine, and the manual's drill.
 
 mod check;
-mod clock;
+pub(crate) mod clock;
 mod descent;
 mod drill;
 mod fixture;

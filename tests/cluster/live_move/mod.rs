@@ -5,6 +5,7 @@ mod fail_closed;
 mod manual;
 mod promotion;
 mod redials;
+mod rivals;
 mod rollback;
 mod snapshots;
 mod split_brain;

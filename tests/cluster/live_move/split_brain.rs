@@ -10,11 +10,12 @@ use super::promotion::{pair_with_archive, restore_despite, wait_object};
 use super::support::{
     assert_same, ctl, eventually, fill, follow, force, pair, problem, restart, wait_serving,
 };
+use crate::archive_cli::clock::marked_time;
 use crate::client_tls::{command, finish};
 use crate::managed::{lose_disk, wait_archived, wait_logged};
 use crate::support::{Watch, get, key, put};
 
-async fn standby_of(source: &Cluster) -> Cluster {
+pub(super) async fn standby_of(source: &Cluster) -> Cluster {
     let started = moving::start_follower(Options::new(1), &source.urls()).await;
     started.unwrap()
 }
@@ -52,6 +53,25 @@ async fn switched() -> (Cluster, Cluster) {
     is_well.await.unwrap();
     force(&b, Verb::Cut).await;
     (a, b)
+}
+
+#[tokio::test]
+async fn a_read_at_a_time_before_the_switchover_warns_that_the_standby_may_have_lagged() {
+    let (a, mut b) = switched().await;
+    marked_time(&b).await;
+    force(&a, Verb::Cut).await;
+    b.kill_all().unwrap();
+    put(&a, 0, "kept", "missed").await;
+    let time = marked_time(&a).await;
+    b.start_all().unwrap();
+    assert_same(&a, &b).await;
+    force(&b, Verb::Cut).await;
+    put(&b, 0, "kept", "own").await;
+    for (time, warns) in [(time, true), (marked_time(&b).await, false)] {
+        let line = format!("--endpoints={} get kept --at={time}", b.url(0));
+        let (status, _, notes) = finish(&mut command(&line), "");
+        assert_eq!((status, notes.contains("by their arrival")), (0, warns));
+    }
 }
 
 #[tokio::test]
@@ -506,4 +526,24 @@ async fn a_standby_that_has_forgotten_its_promotion_deposes_its_reopened_primary
             assert_same(&a, &b).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_standby_can_be_promoted_after_its_source_has_skipped_beyond_the_largest_bump() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut a).await;
+    put(&a, 0, "kept", "only here").await;
+    assert_same(&a, &b).await;
+    return_on_copy(&mut a);
+    problem(&b, "another history").await;
+    for _ in 0..2 {
+        let bump = "--force-new-cluster-bump-amount=3000000000";
+        restart(&mut a, &["--force-new-cluster", bump]).await;
+    }
+    let is_seen = moving::wait_status(&b, "the bump", |it| it.source_revision > 1 << 32);
+    is_seen.await.unwrap();
+    a.kill_all().unwrap();
+    let told = ctl(&b, "move promote --yes").unwrap();
+    assert!(told.contains("restart all watchers"), "{told}");
+    assert_eq!(get(&b, 0, "kept").await.unwrap(), "only here");
 }

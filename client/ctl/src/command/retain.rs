@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use futures_util::future::join_all;
 use quoin_client::Client;
 use quoin_client::proto::etcdserverpb::{
-    Member, MemberListRequest, MemberListResponse, MemberRemoveRequest,
+    MemberListRequest, MemberListResponse, MemberRemoveRequest,
 };
 
 use crate::connect::{self, Patience};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, TimeDelta};
 use quoin_base::config::parse_unsigned_duration;
 use quoin_client::Client;
-use quoin_client::proto::quoinapipb::RevisionAtRequest;
+use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, RevisionAtRequest};
 use quoin_offline::archive::{Position, Target};
 
 use crate::failure::Failure;
@@ -94,12 +94,26 @@ impl Moment {
                 crate::complain(&format!(
                     "Using revision {revision}, the state at {marked}."
                 ));
+                warn_if_copied(client, revision).await;
                 Ok(revision)
             }
             Self::Backup(_) | Self::Archived(_) => Err(Failure::arguments(
                 "a backup can only be --from of diff, or --to of revert",
             )),
         }
+    }
+}
+
+/// Warns that a time may have given too old a `revision`.
+pub(crate) async fn warn_if_copied(client: &Client, revision: i64) {
+    if let Ok(status) = client.move_status(MoveStatusRequest {}).await
+        && (revision < status.cut_revision
+            || matches!(status.phase(), MovePhase::Following | MovePhase::Cutting))
+    {
+        crate::complain(
+            "Warning: this cluster may have followed another at that time, and dates such writes \
+             by their arrival. If it lagged, this state lacks earlier writes.",
+        );
     }
 }
 

@@ -21,7 +21,7 @@ use crate::inbound::{Following, Polls};
 use crate::outbound::{Pace, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
-use crate::{member::TICK, member::step, notes::Note};
+use crate::{member::TICK, member::step, notes::Note, rival};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -45,6 +45,9 @@ impl Verb {
             self.note(Kind::Obstacle, error.to_string());
         }
         self.check_alarms(source).await?;
+        if let Some((kind, text)) = rival::finding(session) {
+            self.note(kind, text);
+        }
         if let Some(problem) = session.open_port() {
             self.note(Kind::Obstacle, problem);
         }

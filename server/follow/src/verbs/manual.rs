@@ -11,7 +11,7 @@ use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, outbound::closing, release, source::Prefer};
+use crate::{notes::Note, outbound::closing, release, rival, source::Prefer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,29 +52,10 @@ impl Verb {
         for obstacle in local.own_obstacles() {
             self.note(Kind::Warning, obstacle);
         }
-        let has_forked = self.note_fork();
-        let bump = match self.request.bump_revision {
-            0 if has_forked => PROMOTION_BUMP_MAX,
-            0 => PROMOTION_BUMP,
-            given => given,
-        };
-        let bump = bump
-            .checked_add(self.note_restored_source(revision).await)
-            .unwrap_or_else(|| {
-                let text =
-                    "a promotion cannot skip that far; restart all watchers, or they miss writes";
-                self.note(Kind::Obstacle, text);
-                u32::MAX
-            });
-        if revision + i64::from(bump) <= figures.source_revision {
-            self.note(
-                Kind::Failure,
-                format!(
-                    "the source had reached revision {}; raise --bump-revision",
-                    figures.source_revision
-                ),
-            );
+        if let Some((kind, text)) = rival::finding(&local) {
+            self.note(kind, text);
         }
+        let bump = self.choose_bump(revision, &figures).await;
         if self.may_go_on() {
             step(|| {
                 failpoint!("move-before-promote");
@@ -97,6 +78,37 @@ impl Verb {
             );
         }
         Ok(())
+    }
+
+    /// How far the promotion skips beyond `revision`, to pass all that clients may have seen.
+    async fn choose_bump(&mut self, revision: i64, figures: &Figures) -> u32 {
+        let has_forked = self.note_fork();
+        let bump = match self.request.bump_revision {
+            0 if has_forked => PROMOTION_BUMP_MAX,
+            0 if rival::finding(&self.local).is_some() => 2 * PROMOTION_BUMP,
+            0 => PROMOTION_BUMP,
+            given => given,
+        };
+        let is_in_reach = figures.source_revision - revision < i64::from(u32::MAX);
+        let bump = bump
+            .checked_add(self.note_restored_source(revision).await)
+            .filter(|_| is_in_reach)
+            .unwrap_or_else(|| {
+                let text =
+                    "a promotion cannot skip that far; restart all watchers, or they miss writes";
+                self.note(Kind::Obstacle, text);
+                u32::MAX
+            });
+        if is_in_reach && revision + i64::from(bump) <= figures.source_revision {
+            self.note(
+                Kind::Failure,
+                format!(
+                    "the source had reached revision {}; raise --bump-revision",
+                    figures.source_revision
+                ),
+            );
+        }
+        bump
     }
 
     /// Whether this standby may run on older volumes, which know nothing of an earlier promotion.

@@ -77,7 +77,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (text, has_work) = preview(&plan, without_lost_leases, decoder);
     show(text, &plan, requests.len(), is_json)?;
     if has_work {
-        warn_of_move(&client, &past, &plan).await;
+        warn_of_move(&client).await;
     }
     if plan.changes.is_empty() && !is_prefix {
         crate::complain("Only this one key was compared; --prefix takes all that start with it.");
@@ -207,19 +207,10 @@ fn preview(
     (text, restored + changed + deleted > 0)
 }
 
-async fn warn_of_move(client: &Client, past: &Moment, plan: &Plan) {
+async fn warn_of_move(client: &Client) {
     let Ok(status) = client.move_status(MoveStatusRequest {}).await else {
         return;
     };
-    let is_copied = plan
-        .past_revision
-        .is_some_and(|it| it < status.cut_revision);
-    if is_copied && matches!(past, Moment::Time(..)) {
-        crate::complain(
-            "Warning: this cluster may have followed another at that time, and dates such writes \
-             by their arrival. If it lagged, the revert undoes earlier writes too.",
-        );
-    }
     // The preview may lack the values, so it cannot tell the size of the revision.
     if status.way_back_until != 0 {
         crate::complain(

@@ -1,0 +1,55 @@
+//! A promotion that deposes nobody is reported on the other side too.
+
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::split_brain::standby_of;
+use super::support::{ctl, eventually, follow, force, pair, problem, restart, wait_serving};
+
+const RIVAL: &str = "was promoted, and takes writes too";
+
+/// A standby that was promoted while `source` was down.
+async fn rival_of(source: &mut Cluster) -> Cluster {
+    let standby = standby_of(source).await;
+    source.kill_all().unwrap();
+    force(&standby, Verb::Promote).await;
+    source.start_all().unwrap();
+    wait_serving(source).await;
+    standby
+}
+
+#[tokio::test]
+async fn a_promotion_during_a_migration_stops_the_cutover_and_is_reported_after_a_forced_one() {
+    let (_etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    let mut rival = rival_of(&mut quoin).await;
+    problem(&quoin, RIVAL).await;
+    eventually(&quoin, "move cut --yes", "Obstacle: the standby").await;
+    force(&quoin, Verb::Cut).await;
+    quoin.terminate(0).await.unwrap();
+    quoin.start_all().unwrap();
+    problem(&quoin, RIVAL).await;
+    rival.kill_all().unwrap();
+    let ends = moving::wait_status(&quoin, "no rival", |it| !it.problem.contains(RIVAL));
+    ends.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_promotion_at_the_end_of_a_chain_is_reported_by_the_primary_and_skipped_by_the_next() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut a, &[&follow(&b)]).await;
+    let _rival = rival_of(&mut b).await;
+    problem(&a, RIVAL).await;
+    a.kill_all().unwrap();
+    let told = ctl(&b, "move promote --yes").unwrap();
+    assert!(told.contains("from revision 2000000006"), "{told}");
+}
+
+#[tokio::test]
+async fn a_reopened_primary_reports_its_promoted_standby_while_that_runs() {
+    let mut a = Cluster::start(Options::new(1)).await.unwrap();
+    let _rival = rival_of(&mut a).await;
+    eventually(&a, "move status", "Phase: deposed").await;
+    force(&a, Verb::Abort).await;
+    problem(&a, RIVAL).await;
+}
