@@ -10,6 +10,7 @@ use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
 
+use super::Sequel;
 use super::descent::Link;
 use super::error::Fault;
 use super::role::{self, Role};
@@ -50,6 +51,8 @@ pub struct Catalog {
     has_had_standby: bool,
     /// The lowest revision of this timeline from which a cluster that is no copy was restored.
     pub restored_from: Option<i64>,
+    /// The next timeline of the past that is read, if that begins with writes which this one lacks.
+    pub sequel: Option<Sequel>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
     pub follower: Option<(String, i64)>,
     /// The relation to `parent`, if there is one.
@@ -158,6 +161,7 @@ impl Catalog {
             has_standby: false,
             has_had_standby: false,
             restored_from: None,
+            sequel: None,
             follower: None,
             link: Link::Continued,
             inherited: None,

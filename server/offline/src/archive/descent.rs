@@ -7,6 +7,7 @@ use quoin_archive::Parent;
 use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 
+use super::REVISION_BUMP;
 use super::{catalog::Catalog, role::Role};
 
 /// How a timeline's cluster came by the data of its parent.
@@ -22,12 +23,24 @@ pub(super) enum Link {
     Presumed,
 }
 
+/// A timeline that begins beyond its parent's end. No object dates the writes in between.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sequel {
+    /// Its id.
+    pub timeline: String,
+    /// The first revision that has those writes.
+    pub revision: i64,
+    /// Its cluster has all of the parent's writes, but unlike a forced one not their times.
+    pub is_recovered: bool,
+}
+
 /// The fields of a [`Catalog`] that depend on whose past is read.
 struct View {
     is_disputed: bool,
     inherited: Option<Position>,
     forked_after: Option<Position>,
     restored_from: Option<i64>,
+    sequel: Option<Sequel>,
     follower: Option<(String, i64)>,
 }
 
@@ -65,6 +78,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
             inherited,
             forked_after: fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default())),
             restored_from: first_restore_of(it, catalogs),
+            sequel: child.and_then(|child| sequel_of(it, child)),
             follower: child
                 .filter(|it| it.has_followed())
                 .map(|it| (it.id().to_owned(), it.first_revision())),
@@ -75,6 +89,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         catalog.inherited = view.inherited;
         catalog.forked_after = view.forked_after;
         catalog.restored_from = view.restored_from;
+        catalog.sequel = view.sequel;
         catalog.follower = view.follower;
     }
 }
@@ -94,6 +109,17 @@ fn may_precede(older: &Catalog, root: &Catalog) -> bool {
         && !older.is_doubted
         && older.parent.is_none()
         && root.parent.is_none()
+}
+
+fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {
+    let (end, revision) = (parent.end().revision, child.first_revision());
+    // The timeline does not record its bump. An unusual one passes for writes, which is safe.
+    let has_more = revision > end && (revision - end) % REVISION_BUMP != 0;
+    (has_more && child.parent.as_ref()?.revision >= end).then(|| Sequel {
+        timeline: child.id().to_owned(),
+        revision,
+        is_recovered: child.link == Link::Complete,
+    })
 }
 
 /// See [`Catalog::restored_from`].

@@ -17,11 +17,12 @@ use quoin_offline::archive::{
 use tonic::Code;
 
 use super::connected::locate;
-use super::point::{Point, is_after_end};
+use super::point::{Point, describe_gap, is_after_end, undated_writes};
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
 use crate::flags::Flags;
+use crate::past::moment::warn_if_copied;
 
 /// The pairs of a range, by key.
 pub(crate) type Pairs = BTreeMap<Bytes, KeyValue>;
@@ -104,7 +105,18 @@ impl ArchivedPast {
             crate::complain(&format!(
                 "Using revision {revision} of the cluster, because the archive ends before it."
             ));
+            if matches!(target, Target::Time(_)) {
+                warn_if_copied(client, revision).await;
+            }
             return Ok(State::Cluster(revision));
+        }
+        if let Some(sequel) = undated_writes(catalog, target)
+            && sequel.is_recovered
+            && self.source.timeline.is_none()
+        {
+            let gap = describe_gap(catalog, sequel);
+            let text = format!("{gap}; give one of these revisions instead of the time");
+            return Err(Failure::new(STATUS_ERROR, text));
         }
         let (source, chosen) = (self.source.clone(), catalog.clone());
         let read = move || {

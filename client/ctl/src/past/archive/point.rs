@@ -1,7 +1,9 @@
 //! Reads the state at a target, and describes the point that was reached.
 
 use quoin_base::wall_time::ERROR_MAX;
-use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUMP, Role, Target};
+use quoin_offline::archive::{
+    ArchiveError, Catalog, Past, Position, REVISION_BUMP, Role, Sequel, Target,
+};
 use serde_json::{Value, json};
 
 use super::source::{Source, Told};
@@ -78,7 +80,9 @@ impl Point {
             if catalog.followed_until == Some(i64::MAX) && matches!(target, Target::Latest) {
                 crate::complain("Note: this is a standby's timeline; its source's may be newer.");
             }
-            if point.is_after_end {
+            if let Some(sequel) = undated_writes(catalog, target) {
+                crate::complain(&format!("Warning: {}.", describe_gap(catalog, sequel)));
+            } else if point.is_after_end {
                 crate::complain(&format!(
                     "Warning: the archive ends at {}, before the time that was asked for. Any \
                      change in between is missing; an idle cluster has none.",
@@ -175,6 +179,22 @@ pub(crate) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
         }
         Target::Latest | Target::Position(_) => false,
     }
+}
+
+/// The timeline that has writes which `catalog` lacks, if they may be from before `target`.
+pub(super) fn undated_writes(catalog: &Catalog, target: Target) -> Option<&Sequel> {
+    let is_late = matches!(target, Target::Time(_)) && is_after_end(catalog, target);
+    catalog.sequel.as_ref().filter(|_| is_late)
+}
+
+pub(super) fn describe_gap(catalog: &Catalog, sequel: &Sequel) -> String {
+    format!(
+        "the archive ends at revision {}, before the time that was asked for, and has no times \
+         for any writes that came next. Revision {} of timeline {} has those that survived",
+        catalog.end().revision,
+        sequel.revision,
+        sequel.timeline
+    )
 }
 
 /// The `--to` that names exactly this position.

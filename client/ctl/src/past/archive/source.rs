@@ -229,7 +229,8 @@ pub(crate) fn warn_of_timeline(catalog: &Catalog) {
     if catalog.is_superseded && (catalog.role >= Role::Owner || catalog.follower.is_none()) {
         crate::complain(&format!(
             "Warning: the cluster of timeline {} has left its writes to a standby. For any point \
-             since then, use that standby's archive or timeline.",
+             since then, use that standby's archive or timeline. For a time at which this cluster \
+             took the writes, this timeline is the right one.",
             catalog.id()
         ));
     } else if catalog.has_standby && catalog.role == Role::Owner {
