@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
-use crate::rival;
 use crate::tail::Tail;
 use crate::users::{FeedChanges, Users};
+use crate::{release, rival};
 
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Entries that are applied within this time share a message.
@@ -103,8 +103,17 @@ impl Sender {
 }
 
 /// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
-pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceResponse> {
+pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
     confirm(local).await?;
+    let answer = answer(local, standby).await;
+    // The status of a drill says already that the caller, its old source, keeps the clients.
+    if !release::is_drill(local) {
+        rival::hear(local, standby);
+    }
+    answer
+}
+
+async fn answer(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceResponse> {
     let mark = local.mark();
     if local.phase() == MovePhase::Seeding {
         return Err(Error::NoCopy);
@@ -112,11 +121,7 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
     if standby.instance != 0 && standby.source_instance != mark.instance {
         return Err(Error::Refounded);
     }
-    if mark.phase() == MovePhase::Deposed
-        && let Some(heir) = mark
-            .standbys
-            .iter()
-            .find(|it| it.phase() == MovePhase::Open)
+    if let Some(heir) = rival::heir(&mark)
         && heir.instance != standby.instance
     {
         return Err(Error::DeposedBy(heir.cluster_id));
@@ -151,7 +156,6 @@ pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<
             .await?;
     }
     local.moving.hear_standby();
-    rival::hear(local, &standby);
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.
     confirm(local).await?;

@@ -35,8 +35,8 @@ pub(crate) struct Local {
     pub(crate) redial_failure: parking_lot::Mutex<Option<String>>,
     /// On the leader: the last such failure that another member has told it, and when.
     pub(crate) peer_redial_failure: parking_lot::Mutex<Option<(String, Instant)>>,
-    /// On the leader: the id of a promoted standby that has deposed nobody, and its last call.
-    pub(crate) rival: parking_lot::Mutex<Option<(u64, Instant)>>,
+    /// On the leader: the last call of a promoted standby that has deposed nobody.
+    pub(crate) rival: parking_lot::Mutex<Option<crate::rival::Call>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
     /// A stream that a verb has opened for the next session.

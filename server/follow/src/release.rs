@@ -85,6 +85,7 @@ async fn release(session: &Session) -> Result<()> {
         Ok(is_split) => is_split,
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
+                rival::relay(session, None);
                 let is_gone = is_settled(session) && !session.link()?.is_answered().await;
                 return is_gone
                     .then_some(())
@@ -93,7 +94,11 @@ async fn release(session: &Session) -> Result<()> {
             let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
                 || cluster.source.cluster_id != session.mark().source.cluster_id;
             match check_source(session, &cluster).await {
-                Ok(true) => !(is_replaced && depose_restored(session, &cluster).await?),
+                Ok(true) if is_replaced => {
+                    warn_successor(session, &cluster).await;
+                    !depose_restored(session, &cluster).await?
+                }
+                Ok(true) => true,
                 // It is deposed, or was emptied to become a standby.
                 Ok(false) if is_replaced => false,
                 // It answers, so its refusal has the reason: another standby may have deposed it.
@@ -108,6 +113,18 @@ async fn release(session: &Session) -> Result<()> {
         note_undeposed(session).await?;
     }
     (!is_split).then_some(()).ok_or(Error::NotDeposed)
+}
+
+/// Lets the cluster in the source's place report the split brain too.
+async fn warn_successor(session: &Session, cluster: &Connection) {
+    // No cluster has this instance, so each refuses the call, and none is deposed by it.
+    let request = AnnounceRequest {
+        source_instance: rand::random_range(1..=u64::MAX),
+        ..session.announcement()
+    };
+    if is_failover(session) {
+        let _: Result<AnnounceResponse> = cluster.call(path::ANNOUNCE, &request).await;
+    }
 }
 
 /// Deposes the cluster in the source's place, if it comes from the source's archive. Any other may

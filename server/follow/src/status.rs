@@ -41,13 +41,14 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         .link
         .as_ref()
         .map(|link| link.source.endpoints.clone());
+    let problem = problem(local, &mark, &figures);
     MoveStatusResponse {
         header: None,
         phase: phase.into(),
         source_kind: mark.source.kind,
         source_cluster_id: mark.source.cluster_id,
         next: match phase {
-            _ if rival::problem(local).is_some() => RIVAL.to_owned(),
+            _ if phase != MovePhase::Deposed && rival::is_named_in(&problem) => RIVAL.to_owned(),
             MovePhase::Open if mark.has_way_back() => next_with_way_back(local, &figures),
             _ if local.has_diverged() && figures.source_revision > 0 => format!(
                 "{}. The source was last seen at revision {}",
@@ -64,7 +65,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         cut_revision: local.cut_revision(),
         way_back_until: mark.way_back_until,
         stray_revisions: stray_revisions(local, &mark),
-        problem: problem(local, &mark, &figures),
+        problem,
         activity: figures.activity,
     }
 }
@@ -85,7 +86,7 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         mark.problem.clone()
     };
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
-    let stale = (*local.users.borrow() == Freshness::Stale).then_some(&stale);
+    let stale = (mark.follows() && *local.users.borrow() == Freshness::Stale).then_some(&stale);
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]

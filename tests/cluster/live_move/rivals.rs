@@ -6,6 +6,7 @@ use quoin_tests::moving;
 
 use super::split_brain::standby_of;
 use super::support::{ctl, eventually, follow, force, pair, problem, restart, wait_serving};
+use crate::managed::lose_disk;
 
 const RIVAL: &str = "was promoted, and takes writes too";
 
@@ -52,4 +53,41 @@ async fn a_reopened_primary_reports_its_promoted_standby_while_that_runs() {
     eventually(&a, "move status", "Phase: deposed").await;
     force(&a, Verb::Abort).await;
     problem(&a, RIVAL).await;
+}
+
+#[tokio::test]
+async fn a_cluster_in_the_place_of_a_rivals_source_reports_it() {
+    let (a, mut b) = pair(Options::new(1), 1).await;
+    let _rival = rival_of(&mut b).await;
+    for flags in [&[][..], &["--initial-cluster-token=another-id"]] {
+        lose_disk(&mut b, 0);
+        b.set_flags(0, flags).unwrap();
+        b.start_all().unwrap();
+        problem(&b, RIVAL).await;
+        eventually(&b, "move cut --yes", "Obstacle: the standby").await;
+    }
+    ctl(&a, "put still open").unwrap();
+}
+
+#[tokio::test]
+async fn an_emptied_primary_reports_its_promoted_standby() {
+    let mut a = Cluster::start(Options::new(1)).await.unwrap();
+    let _rival = rival_of(&mut a).await;
+    lose_disk(&mut a, 0);
+    a.start_all().unwrap();
+    problem(&a, RIVAL).await;
+    eventually(&a, "status", "the move or standby has a problem").await;
+}
+
+#[tokio::test]
+async fn a_second_promotion_skips_the_first_and_both_sides_report_it() {
+    let (mut a, second) = pair(Options::new(1), 1).await;
+    let first = rival_of(&mut a).await;
+    problem(&second, "the source is deposed").await;
+    let told = ctl(&second, "move promote --yes").unwrap();
+    assert!(told.contains("from revision 2000000006"), "{told}");
+    for side in [&first, &second] {
+        problem(side, RIVAL).await;
+        eventually(side, "move status", "the side that you give up").await;
+    }
 }

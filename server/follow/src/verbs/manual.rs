@@ -1,7 +1,7 @@
 //! The verbs with which an operator decides what the cluster cannot know.
 
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
 use quoin_state::cluster::{ArchiveMark, archive_note, archive_note::Standing};
 use quoin_state::moving::{MoveStep, PROMOTION_BUMP, PROMOTION_BUMP_MAX};
 use quoin_store::etcd_file::Provenance;
@@ -11,7 +11,8 @@ use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
-use crate::{notes::Note, outbound::closing, release, rival, source::Prefer};
+use crate::source::{Prefer, path};
+use crate::{notes::Note, outbound::closing, release, rival};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +43,8 @@ impl Verb {
         let (figures, revision) = (local.figures.borrow().clone(), local.revision());
         self.note_loss(&figures)?;
         let problem = crate::status::of(&local).problem;
-        if !problem.is_empty() && self.is_source_answering().await {
+        let is_source_answering = !problem.is_empty() && self.is_source_answering().await;
+        if is_source_answering {
             let text = format!(
                 "a cluster answers in the source's place, and may have reused earlier revisions, \
                  so save its snapshot; the problem is: {problem}"
@@ -52,10 +54,8 @@ impl Verb {
         for obstacle in local.own_obstacles() {
             self.note(Kind::Warning, obstacle);
         }
-        if let Some((kind, text)) = rival::finding(&local) {
-            self.note(kind, text);
-        }
-        let bump = self.choose_bump(revision, &figures).await;
+        let has_rival = self.note_rival(is_source_answering).await;
+        let bump = self.choose_bump(revision, &figures, has_rival).await;
         if self.may_go_on() {
             step(|| {
                 failpoint!("move-before-promote");
@@ -81,11 +81,10 @@ impl Verb {
     }
 
     /// How far the promotion skips beyond `revision`, to pass all that clients may have seen.
-    async fn choose_bump(&mut self, revision: i64, figures: &Figures) -> u32 {
+    async fn choose_bump(&mut self, revision: i64, figures: &Figures, has_rival: bool) -> u32 {
         let has_forked = self.note_fork();
         let bump = match self.request.bump_revision {
-            0 if has_forked => PROMOTION_BUMP_MAX,
-            0 if rival::finding(&self.local).is_some() => 2 * PROMOTION_BUMP,
+            0 if has_rival || has_forked => PROMOTION_BUMP_MAX,
             0 => PROMOTION_BUMP,
             given => given,
         };
@@ -109,6 +108,25 @@ impl Verb {
             );
         }
         bump
+    }
+
+    /// Whether a standby of this cluster or of its source is known to have been promoted.
+    async fn note_rival(&mut self, is_source_answering: bool) -> bool {
+        let sibling = async || {
+            let source = self.local.link.as_ref()?.shared().await.ok()?;
+            let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
+            let text = "another standby of the source was promoted; unless that is lost, stop \
+                        here, and follow it from empty data directories";
+            (status.phase() == MovePhase::Deposed || rival::is_named_in(&status.problem))
+                .then(|| (Kind::Obstacle, text.to_owned()))
+        };
+        let finding = match rival::finding(&self.local) {
+            None if is_source_answering && !self.local.mark().is_of_etcd() => {
+                timeout(SUCCESSOR_TIMEOUT, sibling()).await.ok().flatten()
+            }
+            own => own,
+        };
+        finding.map(|(kind, text)| self.note(kind, text)).is_some()
     }
 
     /// Whether this standby may run on older volumes, which know nothing of an earlier promotion.
