@@ -514,27 +514,3 @@ async fn an_extract_warns_of_a_time_at_which_a_restored_cluster_may_have_served(
         );
     }
 }
-
-#[tokio::test]
-async fn a_revert_into_an_outage_keeps_the_recovered_writes_that_were_never_uploaded() {
-    let mut site = production().await;
-    site.cluster.terminate(0).await.unwrap();
-    site.cluster
-        .set_flags(0, &["--archive-interval=10m"])
-        .unwrap();
-    site.cluster.start_all().unwrap();
-    site.cluster.wait_ready().await.unwrap();
-    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
-    marked_time(&site.cluster).await;
-    put(&site.cluster, 0, "who", "late").await;
-    let time = marked_time(&site.cluster).await;
-    site.cluster.kill_all().unwrap();
-    fs::rename(&site.cluster.member(0).unwrap().data, site.path("old")).unwrap();
-    let member = site.cluster.founding_flags(0).unwrap().join(" ");
-    site.run(&format!("recover --apply old {member}"), 0);
-    site.cluster.set_flags(0, &[]).unwrap();
-    start_and_write(&mut site.cluster, "new").await;
-    let revert = format!("revert who --archive=archive --yes --to={time}");
-    site.says(&revert, 1, "has those that survived");
-    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "new");
-}

@@ -10,3 +10,4 @@ mod ownership;
 mod past;
 mod restore;
 mod standby;
+mod undated;

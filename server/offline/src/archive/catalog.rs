@@ -10,8 +10,7 @@ use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
 
-use super::Sequel;
-use super::descent::Link;
+use super::descent::{Link, Sequel};
 use super::error::Fault;
 use super::role::{self, Role};
 
@@ -264,6 +263,11 @@ impl Catalog {
     /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
     pub fn has_source(&self) -> bool {
         self.link != Link::Continued
+    }
+
+    /// Whether the next timeline of the past that is read has inherited no write beyond this one.
+    pub fn is_whole(&self) -> bool {
+        self.inherited.is_some() && self.sequel.is_none()
     }
 
     /// Whether this cluster was a standby of `parent`'s. A recovered one only inherits the record.

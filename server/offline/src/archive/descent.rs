@@ -28,10 +28,8 @@ pub(super) enum Link {
 pub struct Sequel {
     /// Its id.
     pub timeline: String,
-    /// The first revision that has those writes.
+    /// The first revision that can be restored with those writes.
     pub revision: i64,
-    /// Its cluster has all of the parent's writes, but unlike a forced one not their times.
-    pub is_recovered: bool,
 }
 
 /// The fields of a [`Catalog`] that depend on whose past is read.
@@ -112,13 +110,17 @@ fn may_precede(older: &Catalog, root: &Catalog) -> bool {
 }
 
 fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {
-    let (end, revision) = (parent.end().revision, child.first_revision());
-    // The timeline does not record its bump. An unusual one passes for writes, which is safe.
-    let has_more = revision > end && (revision - end) % REVISION_BUMP != 0;
-    (has_more && child.parent.as_ref()?.revision >= end).then(|| Sequel {
+    // The record is only a lower bound, and lacks the bump. An unusual bump passes for inherited
+    // writes, as do the child's own before it began its timeline. Both only make a reader doubt.
+    let recorded = child.parent.as_ref()?.revision;
+    let inherited_max = recorded + (child.first_revision() - recorded).max(0) % REVISION_BUMP;
+    let base = child
+        .bases
+        .first()
+        .map_or(child.first_revision(), |it| it.to.revision);
+    (inherited_max > parent.end().revision).then(|| Sequel {
         timeline: child.id().to_owned(),
-        revision,
-        is_recovered: child.link == Link::Complete,
+        revision: base.max(recorded),
     })
 }
 

@@ -17,7 +17,7 @@ use quoin_offline::archive::{
 use tonic::Code;
 
 use super::connected::locate;
-use super::point::{Point, describe_gap, is_after_end, undated_writes};
+use super::point::{Point, describe_gap, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
@@ -110,26 +110,68 @@ impl ArchivedPast {
             }
             return Ok(State::Cluster(revision));
         }
-        if let Some(sequel) = undated_writes(catalog, target)
-            && sequel.is_recovered
-            && self.source.timeline.is_none()
-        {
-            let gap = describe_gap(catalog, sequel);
-            let text = format!("{gap}; give one of these revisions instead of the time");
-            return Err(Failure::new(STATUS_ERROR, text));
-        }
+        self.check_end(client, catalog, target).await?;
         let (source, chosen) = (self.source.clone(), catalog.clone());
         let read = move || {
             Point::read(&source, &chosen, target, |past, told| {
                 past.pairs(&range, told)
             })
         };
-        let (point, pairs) = aside(read).await?;
+        let (point, pairs) = match aside(read).await {
+            Err(failure) if self.is_current(catalog) => {
+                return Err(with_own_revision(client, target, failure).await);
+            }
+            read => read?,
+        };
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain("That timeline is of another cluster, or from before a restore.");
         }
         Ok(State::Saved(pairs, point.position.revision))
+    }
+
+    /// Refuses a time by which the cluster may have had writes beyond the end of `catalog`, which
+    /// a revert would undo.
+    async fn check_end(
+        &self,
+        client: &Client,
+        catalog: &Catalog,
+        target: Target,
+    ) -> Result<(), Failure> {
+        let is_meant = self.is_current(catalog) || self.source.timeline.is_some();
+        if is_meant || !matches!(target, Target::Time(_)) {
+            return Ok(());
+        }
+        let (end, marked) = (
+            catalog.end().revision,
+            revision_in_cluster(client, target).await?,
+        );
+        // Only a forced cluster has the very marks of its parent.
+        let is_forced = |it: &Catalog| !it.has_source() && it.followed_until.is_none();
+        let is_covered = match (is_after_end(catalog, target), marked) {
+            // The timeline of a replaced cluster goes on for as long as that runs.
+            (false, _) => self.current.is_some() || marked <= Some(end),
+            _ if catalog.is_whole() && self.current.is_some() => true,
+            (true, None) => catalog.is_whole() || self.cluster.revision <= end,
+            (true, Some(revision)) => revision == end && self.current().is_some_and(is_forced),
+        };
+        if is_covered {
+            return Ok(());
+        }
+        let text = match &catalog.sequel {
+            Some(sequel) if is_after_end(catalog, target) => describe_gap(catalog, sequel),
+            _ => format!(
+                "the timeline ends at revision {end}, and this cluster may have writes from before \
+                 that time which it lacks"
+            ),
+        };
+        let mut failure = Failure::new(STATUS_ERROR, text);
+        failure.diagnosis = format!(
+            "Next: give a revision instead of the time, or add --timeline={} to take its state \
+             without those writes",
+            catalog.id()
+        );
+        Err(with_own_revision(client, target, failure).await)
     }
 
     /// The cluster's revision, if it served by itself at a time that its timeline lacks. Its
@@ -280,6 +322,22 @@ impl ArchivedPast {
     fn is_current(&self, catalog: &Catalog) -> bool {
         self.current.as_deref() == Some(catalog.id())
     }
+}
+
+/// Adds what the cluster knows of a time that the archive cannot serve.
+async fn with_own_revision(client: &Client, target: Target, mut failure: Failure) -> Failure {
+    if matches!(target, Target::Time(_))
+        && let Ok(Some(revision)) = revision_in_cluster(client, target).await
+    {
+        let note = format!(
+            "Note: the cluster had reached revision {revision} by then, so a lower one lacks \
+             earlier writes. Unless it is compacted, the command works without --archive"
+        );
+        failure.diagnosis = format!("{note}\n{}", failure.diagnosis)
+            .trim_end()
+            .to_owned();
+    }
+    failure
 }
 
 /// `None` for a time outside the cluster's marks, and for a target that only an archive has.

@@ -182,7 +182,7 @@ pub(crate) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
 }
 
 /// The timeline that has writes which `catalog` lacks, if they may be from before `target`.
-pub(super) fn undated_writes(catalog: &Catalog, target: Target) -> Option<&Sequel> {
+fn undated_writes(catalog: &Catalog, target: Target) -> Option<&Sequel> {
     let is_late = matches!(target, Target::Time(_)) && is_after_end(catalog, target);
     catalog.sequel.as_ref().filter(|_| is_late)
 }
@@ -190,7 +190,8 @@ pub(super) fn undated_writes(catalog: &Catalog, target: Target) -> Option<&Seque
 pub(super) fn describe_gap(catalog: &Catalog, sequel: &Sequel) -> String {
     format!(
         "the archive ends at revision {}, before the time that was asked for, and has no times \
-         for any writes that came next. Revision {} of timeline {} has those that survived",
+         for any writes that came next. Its next state, revision {} of timeline {}, has those \
+         that survived",
         catalog.end().revision,
         sequel.revision,
         sequel.timeline

@@ -1,0 +1,103 @@
+//! A revert to a time keeps the earlier writes that the cluster has and the archive lacks.
+
+use std::fs;
+
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::clock::marked_time;
+use super::fixture::{Site, wait_gauge};
+use super::ownership::{BUMP, production, start_and_write};
+use crate::support::{get, put};
+
+/// Production has a write that it will not upload. Also returns a revert to a time after that.
+async fn with_late_write() -> (Site, String) {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    site.cluster
+        .set_flags(0, &["--archive-interval=10m"])
+        .unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    marked_time(&site.cluster).await;
+    put(&site.cluster, 0, "who", "late").await;
+    let time = marked_time(&site.cluster).await;
+    (
+        site,
+        format!("revert who --archive=archive --yes --to={time}"),
+    )
+}
+
+/// Replaces production by a cluster that `make` gives its data.
+async fn replace(site: &mut Site, make: &str, flags: &[&str]) {
+    site.run("snapshot save saved.db", 0);
+    site.cluster.kill_all().unwrap();
+    fs::rename(&site.cluster.member(0).unwrap().data, site.path("old")).unwrap();
+    let member = site.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("{make} {member}"), 0);
+    site.cluster.set_flags(0, flags).unwrap();
+    start_and_write(&mut site.cluster, "new").await;
+}
+
+#[tokio::test]
+async fn a_recovery_or_a_later_snapshot_makes_a_revert_refuse_the_time() {
+    for make in [
+        "recover --apply old",
+        &format!("snapshot restore saved.db {BUMP}"),
+    ] {
+        let (mut site, revert) = with_late_write().await;
+        replace(&mut site, make, &[]).await;
+        site.says(&revert, 1, "has those that survived");
+        assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "new");
+    }
+}
+
+#[tokio::test]
+async fn without_the_next_timeline_a_revert_takes_the_end_only_by_name() {
+    let (mut site, revert) = with_late_write().await;
+    let url = format!("--archive=file://{}", site.path("other").display());
+    fs::create_dir(site.path("other")).unwrap();
+    replace(&mut site, "recover --apply old", &[&url]).await;
+    let (_, refusal) = site.run(&revert, 1);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "new");
+    let advised = refusal.split(' ').find(|it| it.starts_with("--timeline="));
+    site.run(&format!("{revert} {}", advised.expect(&refusal)), 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
+}
+
+#[tokio::test]
+async fn a_promoted_standby_refuses_a_time_after_the_end_of_its_primarys_archive() {
+    let (mut site, revert) = with_late_write().await;
+    let standby = moving::start_follower(Options::new(1), &site.cluster.urls())
+        .await
+        .unwrap();
+    site.cluster.kill_all().unwrap();
+    site.run_at(&standby.url(0), "move promote --yes", 0);
+    let (_, refusal) = site.run_at(&standby.url(0), &revert, 1);
+    assert!(refusal.contains("which it lacks"), "{refusal}");
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "late");
+}
+
+#[tokio::test]
+async fn a_cluster_without_a_timeline_does_not_take_the_old_clusters_state_for_its_own() {
+    for (bump, does_old_go_on) in [(BUMP, true), ("--bump-revision=0", false)] {
+        let site = Site::start(Options::new(1)).await;
+        site.run("snapshot save saved.db", 0);
+        site.write(&["put who old", "put who old"]).await;
+        let mut new = Cluster::prepare(Options::new(1)).unwrap();
+        let member = new.founding_flags(0).unwrap().join(" ");
+        site.run(&format!("snapshot restore saved.db {member} {bump}"), 0);
+        new.start_all().unwrap();
+        new.wait_ready().await.unwrap();
+        put(&new, 0, "who", "own").await;
+        let time = marked_time(&new).await;
+        if does_old_go_on {
+            site.write(&["put who straggler"]).await;
+        }
+        let revert = format!("revert who --archive=archive --yes --to={time}");
+        let (_, refusal) = site.run_at(&new.url(0), &revert, 1);
+        assert!(refusal.contains("works without --archive"), "{refusal}");
+        assert_eq!(get(&new, 0, "who").await.unwrap(), "own");
+    }
+}
