@@ -61,6 +61,12 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
     };
     run("(sleep 2; touch cleaned) & kill $PPID").wait().unwrap();
     assert!(folder.path().join("cleaned").exists());
+    let mut waiting = run("kill $PPID; exec sleep 60");
+    let mut notes = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    let note = notes.next().unwrap().unwrap();
+    let advised = note.split('`').nth(1).expect(&note);
+    Command::new("sh").args(["-c", advised]).status().unwrap();
+    assert!(!waiting.wait().unwrap().success());
     let twice = run("(sleep 2; kill -9 $PPID; sleep 60; echo worker) & kill $PPID");
     assert_eq!(twice.wait_with_output().unwrap().stdout, b"");
     succeed(&mut aimed_at(&cluster, "del job/ --prefix"));

@@ -1,5 +1,6 @@
 //! lock
 
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use crate::stop::{RELEASE_TIME_MAX, Stop, canceled, release};
 
 /// A signal to the whole group may end the command this long before it reaches this task.
 const SIGNAL_DELAY: Duration = Duration::from_millis(20);
+/// A command that has got the signal too has usually ended by then.
+const EXIT_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -113,8 +116,12 @@ async fn execute(
     // A hangup must not end the renewals of a command that survives it. After the spawn, so that
     // the command inherits what `nohup` has set.
     let mut hangups = signal(SignalKind::hangup());
+    let command_id = child.id().unwrap_or_default();
     let finish = async {
-        let status = family.wait(&mut child).await;
+        let status = tokio::select! {
+            status = family.wait(&mut child) => status,
+            never = explain_signal(command_id) => match never {},
+        };
         // A signal may have ended a shell whose workers still clean up.
         let is_signalled = tokio::select! {
             biased;
@@ -167,6 +174,18 @@ async fn execute(
         }
         None => Err(Failure::new(STATUS_ERROR, status.to_string())),
     }
+}
+
+/// As etcdctl, this process passes no signal on. It says so if the command outlasts one.
+async fn explain_signal(command_id: u32) -> Infallible {
+    if let Ok(mut stop) = Stop::new() {
+        stop.asked().await;
+        tokio::time::sleep(EXIT_PATIENCE).await;
+        crate::complain(&format!(
+            "The lock is held until the command ends; `kill {command_id}` asks it to."
+        ));
+    }
+    std::future::pending().await
 }
 
 /// Without an answer, the living lease must do as proof of the lock.
