@@ -54,7 +54,9 @@ async fn controllers_keep_their_objects_and_deletions_are_shown_first() {
 
 #[tokio::test]
 async fn a_revert_above_the_limit_is_made_in_parts_if_every_member_has_room() {
-    let mut cluster = Cluster::start(Options::new(2).flags(CALM)).await.unwrap();
+    let mut cluster = Cluster::start(Options::new(1).flags(CALM)).await.unwrap();
+    let learner = cluster.add_member(0, true).await.unwrap();
+    cluster.start_member(learner).unwrap();
     for number in 0..34 {
         put(
             &cluster,
@@ -75,7 +77,13 @@ async fn a_revert_above_the_limit_is_made_in_parts_if_every_member_has_room() {
             .set_flags(1, &["--quota-backend-bytes=80000000", flag])
             .unwrap();
         cluster.start_member(1).unwrap();
-        cluster.wait_ready().await.unwrap();
+        let caught_up =
+            quoin_tests::wait::until("the learner", quoin_tests::wait::DEADLINE, async || {
+                let status = cluster.status(learner).await.map_err(|it| it.to_string())?;
+                let revision = status.header.unwrap().revision;
+                (revision == 37).then_some(()).ok_or(revision.to_string())
+            });
+        caught_up.await.unwrap();
         ctl(&cluster, &format!("{line} --in-parts"))
     };
     let refusal = run_with("--manage-space").await.unwrap_err();

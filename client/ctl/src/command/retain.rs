@@ -106,7 +106,7 @@ async fn next_removal(
     }
     let cluster_id = list.header.unwrap_or_default().cluster_id;
     let voters = || members.iter().filter(|member| !member.is_learner);
-    let probe = |voter| one_member::reach(client, voter, cluster_id, LINEARIZABLE);
+    let probe = |voter| one_member::reach(client, voter, cluster_id, one_member::Proof::Quorum);
     let probes = join_all(voters().map(probe)).await;
     let mut retained = None;
     for (voter, probe) in voters().zip(probes) {

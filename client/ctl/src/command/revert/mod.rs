@@ -97,7 +97,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         );
     }
     if requests.len() > 1 {
-        room::check(&client, &requests, plan.past_revision.is_some()).await?;
+        room::check(&client, &requests, plan.is_from_history).await?;
     }
     if !is_sure {
         crate::question::confirm("Revert?")?;

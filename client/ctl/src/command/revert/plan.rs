@@ -21,8 +21,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     /// The counts of the keys that stay as they are, by reason and resource.
     pub(super) left: BTreeMap<&'static str, BTreeMap<String, usize>>,
-    /// The revision to which the keys go back, unless they come from a backup.
-    pub(super) past_revision: Option<i64>,
+    /// The old values come from the cluster, and not from a backup or an archive.
+    pub(super) is_from_history: bool,
     seen_revision: i64,
     /// Set if the members can derive exactly `changes` from this revision of their own history.
     to_revision: Option<i64>,
@@ -50,7 +50,7 @@ impl Plan {
         Self {
             changes: found.changes,
             left: BTreeMap::new(),
-            past_revision: (!found.is_saved).then_some(found.from_revision),
+            is_from_history: !found.is_saved,
             seen_revision: found.to_revision,
             to_revision: (!found.is_saved && !is_filtered).then_some(found.from_revision),
         }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::metrics::Metrics;
-use crate::one_member;
+use crate::one_member::{self, Proof};
 
 /// What the server charges for a put beside its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
@@ -38,8 +38,7 @@ pub(super) async fn check(
     );
     let is_due = |it: &&Member| it.id != asked_id && !it.client_urls.is_empty();
     let ask = async |member| {
-        let request = MemberListRequest::default();
-        let alone = one_member::reach(client, member, cluster_id, request)
+        let alone = one_member::reach(client, member, cluster_id, Proof::Alive)
             .await
             .ok()?;
         Room::ask(&alone, is_from_history).await.ok()
