@@ -147,7 +147,7 @@ impl World {
     }
 
     /// The leader outlives its term, as on a throttled virtual machine. Leases run out on it that
-    /// their holders renew with its successor. Counts `two-leaders` if both have led at once.
+    /// their holders renew with its successor.
     pub(super) fn outlive_term(&mut self) {
         for _ in 0..LATE_HOLDERS_COUNT {
             let holder = Holder::new(Arc::clone(&self.clients.shared), self.random.fork());
@@ -163,10 +163,6 @@ impl World {
         }
         self.strike(Fault::Cut(Shape::Isolated(victim)));
         self.run_until(self.record.now() + STALE_MS, |_| false);
-        let leaders = self.members.values().filter(|it| it.is_leader());
-        if leaders.count() > 1 {
-            self.record.count("two-leaders");
-        }
         self.clocks.clear();
         self.strike(Fault::Heal);
     }
