@@ -9,6 +9,8 @@ use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{archive::Disaster, http, wait};
 use tempfile::TempDir;
 
+use crate::archive_cli::clock::marked_time;
+use crate::client_tls::{command, succeed};
 use crate::support::{CALM, incompressible, put, put_request};
 
 /// An archive behind a link, which a test can point at a file to make every operation fail.
@@ -143,6 +145,36 @@ async fn held_history_outlasts_an_outage_with_a_compaction_and_restarts() {
     let revision = put_archived(&cluster).await;
     assert_eq!(place.spans(), [[(1, revision)]]);
     wait_metric(&cluster, "etcd_debugging_mvcc_db_compaction_keys_total", 1).await;
+}
+
+#[tokio::test]
+async fn a_leader_that_joined_during_an_outage_knows_the_whole_lag() {
+    const LAG: &str = "quoin_archive_lag_seconds";
+    let place = Place::new();
+    let mut cluster = place.cluster(1, &CALM).await;
+    place.switch_to("fails");
+    put(&cluster, 0, "key", "waits").await;
+    marked_time(&cluster).await;
+    let marked = std::time::Instant::now();
+    let port = cluster.member(0).unwrap().client_port;
+    wait_metric(
+        &cluster,
+        LAG,
+        http::metric(port, LAG).await.unwrap() as i64 + 3,
+    )
+    .await;
+    let new = cluster.grow(0).await.unwrap();
+    let target_id = cluster.member_id(0, new).await.unwrap();
+    let urls = cluster.urls().join(",");
+    succeed(&mut command(&format!(
+        "--endpoints={urls} --command-timeout=60s move-leader {target_id:x}"
+    )));
+    let port = cluster.member(new).unwrap().client_port;
+    let is_whole = wait::until("the whole lag", wait::DEADLINE, async || {
+        let missed = marked.elapsed().as_secs_f64() - http::metric(port, LAG).await.unwrap();
+        (missed < 1.0).then_some(()).ok_or(missed.to_string())
+    });
+    is_whole.await.unwrap();
 }
 
 #[tokio::test]

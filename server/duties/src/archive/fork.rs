@@ -13,12 +13,12 @@ use super::ownership::{self, Beginning};
 use super::{archivist::ignores_epochs, chain::Survey, error::Error, worker::Worker};
 
 /// Lists this cluster's timeline, after it has begun a new one if it must.
+/// The caller has passed the read barrier.
 pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error> {
     let Worker {
         member, archive, ..
     } = worker;
     let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
-    member.gate.pass().await?;
     let (mark, revision) = (member.mark(), member.store.revision());
     let beginning = match (&*mark.timeline, &*mark.distrusted) {
         ("", "") => Beginning::First,

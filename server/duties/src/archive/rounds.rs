@@ -34,7 +34,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Rounds<'a> {
     worker: &'a Worker,
-    /// No survey has succeeded in this term.
+    /// No survey has begun in this term.
     is_first_survey: bool,
     next_survey: Instant,
 }
@@ -136,13 +136,17 @@ impl Rounds<'_> {
         let Worker {
             member, archive, ..
         } = self.worker;
+        member.gate.pass().await?;
+        // This member may have applied the backlog late. It corrects its lag before it calls the
+        // storage, which may be down.
+        if std::mem::take(&mut self.is_first_survey)
+            && let Some(archived) = member.mark().archived
+        {
+            monitor::add_time_marks(member, archive, archived);
+        }
         let (timeline, survey) = fork::survey(self.worker).await?;
-        let (mark, is_first) = (member.mark(), std::mem::take(&mut self.is_first_survey));
-        if let Some(archived) = mark.archived {
-            if is_first {
-                monitor::add_time_marks(member, archive, archived);
-            }
-        } else if !mark.distrusted.is_empty() {
+        let mark = member.mark();
+        if mark.archived.is_none() && !mark.distrusted.is_empty() {
             let old = Timeline::new(Arc::clone(&archive.target.storage), &mark.distrusted);
             self.worker.run(move |_| Ok(old.distrust()?)).await?;
         }
