@@ -216,6 +216,10 @@ fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static
             "point the clients at this cluster; the old source can follow it from empty data \
              directories, and `quoinctl move finish` gives it up"
         }
+        SourceKind::Quoin if has_problem => {
+            "correct the problem before the next switchover; after a drill, start the standby \
+             again from empty data directories"
+        }
         _ if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
             "clients write to this cluster; `quoinctl move cut` on a standby switches over"
         }

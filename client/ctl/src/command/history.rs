@@ -54,7 +54,11 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     if versions.is_empty() {
         let (since, next) = match compacted {
-            _ if has_archive => (" in the archive".to_owned(), ""),
+            _ if has_archive => (
+                " in the archive".to_owned(),
+                "Next: only one timeline was searched; give another from `quoinctl archive list` \
+                 as --timeline",
+            ),
             Some(compacted @ 1..) => (
                 format!(" since the compaction at revision {compacted}"),
                 "Next: --archive=URL searches the continuous backup too",

@@ -74,7 +74,8 @@ impl Point {
                 crate::complain(
                     "Warning: this timeline's cluster may have been a standby then, which dates \
                      changes by their arrival. If it was behind, this state is older than the \
-                     time. If it was a standby, prefer its source's timeline or archive.",
+                     time. If it was a standby, prefer its source's timeline or archive. If both \
+                     warn, the higher revision is closer to the time.",
                 );
             }
             if catalog.followed_until == Some(i64::MAX) && matches!(target, Target::Latest) {

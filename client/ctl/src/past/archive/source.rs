@@ -200,7 +200,9 @@ impl Source {
                 "Next: ask for that revision, as in --to={revision} --timeline={}; {list}",
                 catalog.id()
             ),
-            ArchiveError::Unreachable { .. } => format!("Next: {list}"),
+            ArchiveError::Unreachable { .. } => {
+                format!("Next: {list}; only timeline {} was read", catalog.id())
+            }
             ArchiveError::Object(_) => format!(
                 "Next: `quoinctl archive verify {}` checks all objects",
                 self.word()
