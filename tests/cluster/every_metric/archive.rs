@@ -51,9 +51,15 @@ pub(super) async fn its_objects_are_lost(observer: &Observer) {
     member.is("quoin_archive_lag_seconds", 0.0).await;
     member.is("quoin_archive_gaps_total", 1.0).await;
 
-    let guest = Cluster::start(Options::new(1).flags([&url])).await.unwrap();
-    observer
-        .of(&guest, 0)
-        .is("quoin_archive_check_failing", 1.0)
-        .await;
+    // A file hides the archive from the guest until its first scrape.
+    let links = tempfile::tempdir().unwrap();
+    let [path, link] = ["archive", "link"].map(|name| links.path().join(name));
+    fs::write(&path, "").unwrap();
+    let url = format!("--archive=file://{}", path.display());
+    let cluster = Cluster::start(Options::new(1).flags([&url])).await.unwrap();
+    let guest = observer.of(&cluster, 0);
+    guest.is("quoin_archive_check_failing", 0.0).await;
+    std::os::unix::fs::symlink(&folder, &link).unwrap();
+    fs::rename(link, path).unwrap();
+    guest.is("quoin_archive_check_failing", 1.0).await;
 }
