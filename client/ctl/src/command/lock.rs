@@ -105,6 +105,8 @@ async fn execute(
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
+    // Before the spawn, so that it misses no signal.
+    let signals = Stop::new()?;
     let (mut family, mut child) = Family::spawn(command).map_err(|error| {
         let name = quote(words.first().map_or(&[], Vec::as_slice));
         let reason = match error.kind() {
@@ -120,7 +122,7 @@ async fn execute(
     let finish = async {
         let status = tokio::select! {
             status = family.wait(&mut child) => status,
-            never = explain_signal(command_id) => match never {},
+            never = explain_signal(signals, command_id) => match never {},
         };
         // A signal may have ended a shell whose workers still clean up.
         let is_signalled = tokio::select! {
@@ -177,14 +179,12 @@ async fn execute(
 }
 
 /// As etcdctl, this process passes no signal on. It says so if the command outlasts one.
-async fn explain_signal(command_id: u32) -> Infallible {
-    if let Ok(mut stop) = Stop::new() {
-        stop.asked().await;
-        tokio::time::sleep(EXIT_PATIENCE).await;
-        crate::complain(&format!(
-            "The lock is held until the command ends; `kill {command_id}` asks it to."
-        ));
-    }
+async fn explain_signal(mut signals: Stop, command_id: u32) -> Infallible {
+    signals.asked().await;
+    tokio::time::sleep(EXIT_PATIENCE).await;
+    crate::complain(&format!(
+        "The lock is held until the command ends; `kill {command_id}` asks it to."
+    ));
     std::future::pending().await
 }
 
