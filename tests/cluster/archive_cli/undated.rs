@@ -101,3 +101,16 @@ async fn a_cluster_without_a_timeline_does_not_take_the_old_clusters_state_for_i
         assert_eq!(get(&new, 0, "who").await.unwrap(), "own");
     }
 }
+
+#[tokio::test]
+async fn a_discarded_branch_does_not_answer_for_a_time_after_its_end() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who good", "put who bad"]).await;
+    site.cluster.kill_all().unwrap();
+    let time = chrono::Utc::now().to_rfc3339();
+    site.restore(&format!("--to=2 {BUMP} --take-over")).await;
+    site.wait_roles(&["former owner", "owner"]).await;
+    let revert = format!("revert who --archive=archive --yes --to={time}");
+    site.says(&revert, 1, "give a revision");
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "good");
+}

@@ -265,9 +265,9 @@ impl Catalog {
         self.link != Link::Continued
     }
 
-    /// Whether the next timeline of the past that is read has inherited no write beyond this one.
+    /// Whether the next timeline of the past that is read begins with this one's last state.
     pub fn is_whole(&self) -> bool {
-        self.inherited.is_some() && self.sequel.is_none()
+        self.inherited.map(|it| it.revision) >= Some(self.end().revision) && self.sequel.is_none()
     }
 
     /// Whether this cluster was a standby of `parent`'s. A recovered one only inherits the record.

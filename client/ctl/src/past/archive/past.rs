@@ -152,7 +152,10 @@ impl ArchivedPast {
             // The timeline of a replaced cluster goes on for as long as that runs.
             (false, _) => self.current.is_some() || marked <= Some(end),
             _ if catalog.is_whole() && self.current.is_some() => true,
-            (true, None) => catalog.is_whole() || self.cluster.revision <= end,
+            (true, None) => {
+                catalog.is_whole()
+                    || self.cluster.revision <= end && catalog.restored_from.is_none()
+            }
             (true, Some(revision)) => revision == end && self.current().is_some_and(is_forced),
         };
         if is_covered {
@@ -340,12 +343,16 @@ async fn with_own_revision(client: &Client, target: Target, mut failure: Failure
     failure
 }
 
-/// `None` for a time outside the cluster's marks, and for a target that only an archive has.
+/// `None` for a time without a mark, as at an etcd, and for a target that only an archive has.
 async fn revision_in_cluster(client: &Client, target: Target) -> Result<Option<i64>, Error> {
     match target {
         Target::Revision(revision) => Ok(Some(revision)),
         Target::Time(time) => match client.revision_at(RevisionAtRequest { time }).await {
-            Err(Error::Server(refusal)) if refusal.code == Code::OutOfRange => Ok(None),
+            Err(Error::Server(refusal))
+                if matches!(refusal.code, Code::OutOfRange | Code::Unimplemented) =>
+            {
+                Ok(None)
+            }
             found => Ok(Some(found?.revision)),
         },
         Target::Latest | Target::Position(_) => Ok(None),
