@@ -132,8 +132,26 @@ impl Forwarder {
     /// # Errors
     /// As [`Self::linearize`].
     pub async fn keep_alive(&self, request: &pb::LeaseKeepAliveRequest) -> Result<Option<Bytes>> {
-        self.ask(path::KEEP_ALIVE, request.encode_to_vec().into())
-            .await
+        let message = request.encode_to_vec().into();
+        let reply = self.ask(path::KEEP_ALIVE, message).await?;
+        let renewed = reply.clone().map(pb::LeaseKeepAliveResponse::decode);
+        // A client of etcd has granted this id since the last poll. A promotion must honour the TTL
+        // that this member confirms.
+        if let Some(Ok(pb::LeaseKeepAliveResponse { id, ttl, .. })) = renewed
+            && self.local.lessor.ttl(id).unwrap_or(0) < ttl
+        {
+            let lease = LeaseRecord {
+                id,
+                ttl,
+                remaining_ttl: 0,
+            };
+            match self.local.commit(MoveStep::Granted(lease)).await {
+                // A cut is under way, and copies the lease itself.
+                Ok(()) | Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {}
+                Err(_) => return Err(Refusal::Unreachable),
+            }
+        }
+        Ok(reply)
     }
 
     /// Like [`Self::keep_alive`], for LeaseTimeToLive.

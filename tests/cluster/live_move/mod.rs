@@ -2,6 +2,7 @@
 
 mod etcd;
 mod fail_closed;
+mod leases;
 mod manual;
 mod promotion;
 mod redials;

@@ -325,7 +325,7 @@ impl Following {
             let mut result = Box::pin(polls.check_alarms()).await;
             let began = Instant::now();
             if began >= leases_due {
-                let synced = Box::pin(polls.sync_leases(false)).await;
+                let synced = Box::pin(polls.audit_leases()).await;
                 if synced.is_ok() {
                     leases_due = began + POLL_PAUSE_MAX.min(began.elapsed() * POLL_PAUSE_FACTOR);
                 }

@@ -19,6 +19,8 @@ use crate::{session::Session, source::Connection};
 
 /// Calls on leases in flight.
 const CONCURRENCY: usize = 16;
+/// Known leases whose TTL one poll asks for again.
+const AUDITED_COUNT: usize = 64;
 
 /// One task polls at a time, and a cut holds this throughout.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub(crate) struct Polls {
     etcd: Arc<Connection>,
     /// Leases whose TTL equals a placeholder's, and is their real one.
     confirmed: BTreeSet<i64>,
+    /// The leases that the present round of the audit has not reached.
+    unaudited: Vec<i64>,
 }
 
 impl Polls {
@@ -36,6 +40,7 @@ impl Polls {
             session,
             etcd,
             confirmed: BTreeSet::new(),
+            unaudited: Vec::new(),
         }
     }
 
@@ -43,7 +48,7 @@ impl Polls {
     /// revoked and granted again, under the same id, between two polls.
     pub(crate) async fn sync(&mut self, asks_every_ttl: bool) -> Result<()> {
         self.check_alarms().await?;
-        self.sync_leases(asks_every_ttl).await
+        self.sync_leases(|_| asks_every_ttl).await
     }
 
     pub(super) async fn check_alarms(&self) -> Result<()> {
@@ -57,14 +62,27 @@ impl Polls {
         result
     }
 
-    pub(super) async fn sync_leases(&mut self, asks_every_ttl: bool) -> Result<()> {
-        let (rows, _) = self.differences(asks_every_ttl).await?;
+    /// Also asks for some known TTLs in turn, because a promotion can no longer ask etcd.
+    pub(super) async fn audit_leases(&mut self) -> Result<()> {
+        if self.unaudited.is_empty() {
+            self.unaudited = self.session.lessor.ids();
+        }
+        let rest_count = self.unaudited.len().saturating_sub(AUDITED_COUNT);
+        let due = BTreeSet::from_iter(self.unaudited.drain(rest_count..));
+        self.sync_leases(|id| due.contains(&id)).await
+    }
+
+    async fn sync_leases(&mut self, is_doubted: impl Fn(i64) -> bool) -> Result<()> {
+        let (rows, _) = self.differences(is_doubted).await?;
         commit_rows(&self.session, rows).await
     }
 
     /// Leases and the compact revision, and whether every listed lease was still there when asked
     /// for.
-    pub(crate) async fn differences(&mut self, asks_every_ttl: bool) -> Result<(Rows, bool)> {
+    pub(crate) async fn differences(
+        &mut self,
+        is_doubted: impl Fn(i64) -> bool,
+    ) -> Result<(Rows, bool)> {
         // Read before etcd's list, so that a lease granted meanwhile is not taken for a revoked
         // one.
         let own = self.session.lease_ttls();
@@ -73,7 +91,7 @@ impl Polls {
             .etcd
             .compact_revision_above(self.session.store.compact_revision())
             .await?;
-        let (rows, is_exact) = self.lease_rows(own, asks_every_ttl).await?;
+        let (rows, is_exact) = self.lease_rows(own, is_doubted).await?;
         let compact_revision = compacted.filter(|revision| *revision <= self.session.revision());
         Ok((
             Rows {
@@ -87,7 +105,7 @@ impl Polls {
     async fn lease_rows(
         &mut self,
         mut own: BTreeMap<i64, i64>,
-        asks_every_ttl: bool,
+        is_doubted: impl Fn(i64) -> bool,
     ) -> Result<(Vec<Row>, bool)> {
         self.confirmed.retain(|id| own.contains_key(id));
         let listed = self
@@ -98,7 +116,7 @@ impl Polls {
             .map(|id| (id, own.remove(&id)));
         let unsure: Vec<_> = listed
             .filter(|(id, ttl)| {
-                asks_every_ttl
+                is_doubted(*id)
                     || ttl.is_none_or(|ttl| ttl == PLACEHOLDER_TTL && !self.confirmed.contains(id))
             })
             .collect();

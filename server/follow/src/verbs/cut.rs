@@ -318,7 +318,7 @@ async fn dry_run(following: &Following) -> Result<Duration> {
     fence::alarms(source).await?;
     catch_up(following).await?;
     if let Some(polls) = &mut polls {
-        polls.differences(false).await?;
+        polls.differences(|_| false).await?;
         session.has_users_of(source).await?;
         fence::alarms(source).await?;
         source.revision().await?;
@@ -339,7 +339,7 @@ async fn drain_etcd(
     let revision = source.revision().await?;
     session.reached(revision).await;
     let rows = loop {
-        match polls.differences(false).await? {
+        match polls.differences(|_| false).await? {
             (rows, true) => break rows,
             _ => sleep(LEASE_RETRY_PAUSE).await,
         }

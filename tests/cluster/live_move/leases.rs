@@ -1,0 +1,64 @@
+//! A promotion keeps the TTL of a lease that a client of etcd has granted again between two polls.
+
+use quoin_proto::etcdserverpb::LeaseGrantRequest;
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{http, moving::as_etcd, wait};
+
+use super::support::{ctl, force, pair};
+
+async fn regranted() -> (Cluster, Cluster) {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let grant = async |cluster: &Cluster, ttl| {
+        let request = LeaseGrantRequest { id: 7, ttl };
+        cluster
+            .lease(0)
+            .unwrap()
+            .lease_grant(request)
+            .await
+            .unwrap();
+    };
+    grant(&quoin, 300).await;
+    quoin.process(0).unwrap().pause().unwrap();
+    ctl(&etcd, "lease revoke 7").unwrap();
+    grant(&etcd, 3000).await;
+    quoin.process(0).unwrap().resume().unwrap();
+    (etcd, quoin)
+}
+
+async fn assert_new_ttl_outlives(mut etcd: Cluster, quoin: &Cluster) {
+    etcd.kill_all().unwrap();
+    force(quoin, Verb::Promote).await;
+    let lease = ctl(quoin, "lease timetolive 7").unwrap();
+    assert!(lease.contains("TTL(3000s)"), "{lease}");
+}
+
+#[tokio::test]
+async fn a_forwarded_renewal_corrects_the_ttl() {
+    let (etcd, quoin) = regranted().await;
+    ctl(&quoin, "lease keep-alive 7 --once").unwrap();
+    assert_new_ttl_outlives(etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn the_polls_correct_the_ttl() {
+    let (etcd, quoin) = regranted().await;
+    let polls_count = async || {
+        let (_, text) = http::send_to(etcd.member(0).unwrap(), "GET", "/metrics", "")
+            .await
+            .unwrap();
+        let mut started = text
+            .lines()
+            .filter(|it| it.starts_with("grpc_server_started_total"));
+        let line = started.find(|it| it.contains("LeaseLeases"));
+        line.map_or(0, |it| it.rsplit(' ').next().unwrap().parse().unwrap())
+    };
+    // The first may have begun before the grant, and the third shows that the second has ended.
+    let due: u64 = polls_count().await + 3;
+    let polled = wait::until("three polls", quoin_tests::moving::DEADLINE, async || {
+        let count = polls_count().await;
+        (count >= due).then_some(()).ok_or(count)
+    });
+    polled.await.unwrap();
+    assert_new_ttl_outlives(etcd, &quoin).await;
+}
