@@ -4,9 +4,10 @@
 //! etcd. It acknowledges a forwarded write only once its own log has the revision, and never
 //! repeats a write whose outcome is unknown.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use prost::Message;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinpb::{LeaseRecord, command::Request};
@@ -111,9 +112,16 @@ impl Forwarder {
                 .await
             {
                 Ok(reply) => {
-                    let applied =
-                        timeout_at(deadline, self.apply(&mark, known, request, reply)).await;
-                    return applied.ok().flatten().map(Some).ok_or(Refusal::Unknown);
+                    let applied = timeout_at(deadline, async {
+                        let outcome = self.apply(&mark, known, request, reply).await?;
+                        self.copy_ttls(request).await.map(|()| outcome)
+                    });
+                    return applied
+                        .await
+                        .ok()
+                        .flatten()
+                        .map(Some)
+                        .ok_or(Refusal::Unknown);
                 }
                 Err(error) if NOT_APPLIED.iter().any(|text| error.says(text)) => {}
                 Err(Error::NotSent { .. } | Error::Denied { .. }) => {}
@@ -132,26 +140,9 @@ impl Forwarder {
     /// # Errors
     /// As [`Self::linearize`].
     pub async fn keep_alive(&self, request: &pb::LeaseKeepAliveRequest) -> Result<Option<Bytes>> {
-        let message = request.encode_to_vec().into();
-        let reply = self.ask(path::KEEP_ALIVE, message).await?;
-        let renewed = reply.clone().map(pb::LeaseKeepAliveResponse::decode);
-        // A client of etcd has granted this id since the last poll. A promotion must honour the TTL
-        // that this member confirms.
-        if let Some(Ok(pb::LeaseKeepAliveResponse { id, ttl, .. })) = renewed
-            && self.local.lessor.ttl(id).unwrap_or(0) < ttl
-        {
-            let lease = LeaseRecord {
-                id,
-                ttl,
-                remaining_ttl: 0,
-            };
-            match self.local.commit(MoveStep::Granted(lease)).await {
-                // A cut is under way, and copies the lease itself.
-                Ok(()) | Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {}
-                Err(_) => return Err(Refusal::Unreachable),
-            }
-        }
-        Ok(reply)
+        let ttl = |reply: pb::LeaseKeepAliveResponse| reply.ttl;
+        self.ask_lease(path::KEEP_ALIVE, request, request.id, ttl)
+            .await
     }
 
     /// Like [`Self::keep_alive`], for LeaseTimeToLive.
@@ -162,7 +153,8 @@ impl Forwarder {
         &self,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<Option<Bytes>> {
-        self.ask(path::TIME_TO_LIVE, request.encode_to_vec().into())
+        let ttl = |reply: pb::LeaseTimeToLiveResponse| reply.granted_ttl;
+        self.ask_lease(path::TIME_TO_LIVE, request, request.id, ttl)
             .await
     }
 
@@ -181,6 +173,35 @@ impl Forwarder {
             .map(pb::LeaseLeasesResponse::decode);
         let list = list.transpose().map_err(|_| Refusal::Unreachable)?;
         Ok(list.map(|list| list.leases.iter().map(|lease| lease.id).collect()))
+    }
+
+    /// Commits the TTL in etcd's reply before a client learns it, so that a promotion honours it. A
+    /// client of etcd may have granted the lease `id` since the leader's last poll.
+    async fn ask_lease<R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+        id: i64,
+        ttl_of: impl FnOnce(R) -> i64,
+    ) -> Result<Option<Bytes>> {
+        let deadline = self.deadline();
+        let Some(reply) = self.ask(path, request.encode_to_vec().into()).await? else {
+            return Ok(None);
+        };
+        let ttl = ttl_of(R::decode(reply.clone()).map_err(|_| Refusal::Unreachable)?);
+        if ttl <= self.local.lessor.ttl(id).unwrap_or(0) {
+            return Ok(Some(reply));
+        }
+        match timeout_at(deadline, self.note_grant(id, ttl)).await {
+            Ok(Ok(())) => Ok(Some(reply)),
+            // This cluster has opened without the lease, and answers for it now.
+            Ok(Err(ProposalError::Apply(ApplyError::LeaseNotFound)))
+                if self.local.mark().takes_writes() =>
+            {
+                Ok(None)
+            }
+            _ => Err(Refusal::Unreachable),
+        }
     }
 
     async fn ask(&self, path: &'static str, message: Bytes) -> Result<Option<Bytes>> {
@@ -316,21 +337,41 @@ impl Forwarder {
             }
             Request::LeaseGrant(_) => {
                 let pb::LeaseGrantResponse { id, ttl, .. } = Message::decode(reply).ok()?;
-                self.note_grant(LeaseRecord {
-                    id,
-                    ttl,
-                    remaining_ttl: 0,
-                })
-                .await
-                .ok()?;
+                self.note_grant(id, ttl).await.ok()?;
                 Outcome::LeaseGrant { id, ttl, revision }
             }
             _ => Outcome::LeaseRevoke { revision },
         })
     }
 
-    async fn note_grant(&self, lease: LeaseRecord) -> std::result::Result<(), ProposalError> {
+    /// Keeps a promotion from expiring the keys of `request` early: etcd's watch shows no TTLs. The
+    /// keys are here already, so no poll removes their leases. `None` if a TTL stays unknown.
+    async fn copy_ttls(&self, request: &Request) -> Option<()> {
+        let mut leases = BTreeSet::new();
+        for key in leased_keys(request) {
+            let info = self.local.store.read().key_info(key, 0).ok()?;
+            leases.extend(info.map(|it| it.lease).filter(|id| *id != 0));
+        }
+        // The limit on a transaction's operations bounds these calls.
+        let copies = leases.into_iter().map(|id| async move {
+            let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+            match self.time_to_live(&request).await {
+                Ok(Some(_)) => Some(()),
+                // A cut has copied every TTL, but a promotion could not.
+                Ok(None) => (!self.local.mark().is_promoted).then_some(()),
+                Err(_) => None,
+            }
+        });
+        join_all(copies).await.into_iter().collect()
+    }
+
+    async fn note_grant(&self, id: i64, ttl: i64) -> std::result::Result<(), ProposalError> {
         let local = &self.local;
+        let lease = LeaseRecord {
+            id,
+            ttl,
+            remaining_ttl: 0,
+        };
         match local.commit(MoveStep::Granted(lease)).await {
             // A cut was under way. Its `Open` has the lease, or `Following` takes it again.
             Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {
@@ -378,6 +419,26 @@ async fn reach(local: &Local, since: &MoveMark, revision: i64) {
         .applied
         .wait_until(|| local.revision() >= revision || is_cut(&local.mark()))
         .await;
+}
+
+/// The keys that `request` may put with a lease, in either branch of a transaction.
+fn leased_keys(request: &Request) -> Vec<&Bytes> {
+    fn of_put(put: &pb::PutRequest) -> Vec<&Bytes> {
+        Vec::from_iter((put.lease != 0 || put.ignore_lease).then_some(&put.key))
+    }
+    fn of_txn(txn: &pb::TxnRequest) -> Vec<&Bytes> {
+        let operations = txn.success.iter().chain(&txn.failure);
+        Vec::from_iter(operations.flat_map(|it| match &it.request {
+            Some(pb::request_op::Request::RequestPut(put)) => of_put(put),
+            Some(pb::request_op::Request::RequestTxn(nested)) => of_txn(nested),
+            _ => Vec::new(),
+        }))
+    }
+    match request {
+        Request::Put(put) => of_put(put),
+        Request::Txn(txn) => of_txn(txn),
+        _ => Vec::new(),
+    }
 }
 
 fn encode(request: &Request) -> Option<(&'static str, Bytes)> {

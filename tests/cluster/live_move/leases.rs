@@ -1,6 +1,7 @@
-//! A promotion keeps the TTL of a lease that a client of etcd has granted again between two polls.
+//! A promotion keeps the TTL of a lease that a client of etcd has granted between two polls.
 
-use quoin_proto::etcdserverpb::LeaseGrantRequest;
+use quoin_proto::etcdserverpb::request_op::Request;
+use quoin_proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, moving::as_etcd, wait};
@@ -38,6 +39,40 @@ async fn a_forwarded_renewal_corrects_the_ttl() {
     let (etcd, quoin) = regranted().await;
     ctl(&quoin, "lease keep-alive 7 --once").unwrap();
     assert_new_ttl_outlives(etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn a_forwarded_write_brings_the_ttl_of_its_lease() {
+    for is_in_txn in [false, true] {
+        let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+        let (mut kv, mut leases) = (quoin.kv(0).unwrap(), etcd.lease(0).unwrap());
+        let grant = LeaseGrantRequest { id: 7, ttl: 3000 };
+        leases.lease_grant(grant).await.unwrap();
+        let put = PutRequest {
+            key: "k".into(),
+            lease: 7,
+            ..PutRequest::default()
+        };
+        if is_in_txn {
+            etcd.kv(0).unwrap().put(put.clone()).await.unwrap();
+            let put = PutRequest {
+                lease: 0,
+                ignore_lease: true,
+                ..put
+            };
+            let only = |request| TxnRequest {
+                success: vec![RequestOp {
+                    request: Some(request),
+                }],
+                ..TxnRequest::default()
+            };
+            let nested = only(Request::RequestPut(put));
+            kv.txn(only(Request::RequestTxn(nested))).await.unwrap();
+        } else {
+            kv.put(put).await.unwrap();
+        }
+        assert_new_ttl_outlives(etcd, &quoin).await;
+    }
 }
 
 #[tokio::test]

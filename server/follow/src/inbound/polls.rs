@@ -18,9 +18,10 @@ use crate::source::fence::{self, Fence};
 use crate::{session::Session, source::Connection};
 
 /// Calls on leases in flight.
-const CONCURRENCY: usize = 16;
-/// Known leases whose TTL one poll asks for again.
-const AUDITED_COUNT: usize = 64;
+const CONCURRENCY: usize = 32;
+/// Known leases whose TTL one poll asks for again. They take one round trip, because a slow poll
+/// delays the next.
+const AUDITED_COUNT: usize = CONCURRENCY;
 
 /// One task polls at a time, and a cut holds this throughout.
 #[derive(Debug)]
