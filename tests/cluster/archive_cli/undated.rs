@@ -3,11 +3,11 @@
 use std::fs;
 
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving;
+use quoin_tests::{moving, wait};
 
 use super::clock::marked_time;
 use super::fixture::{Site, wait_gauge};
-use super::ownership::{BUMP, production, start_and_write};
+use super::ownership::{BUMP, production};
 use crate::support::{get, put};
 
 /// Production has a write that it will not upload. Also returns a revert to a time after that.
@@ -19,7 +19,14 @@ async fn with_late_write() -> (Site, String) {
         .unwrap();
     site.cluster.start_all().unwrap();
     site.cluster.wait_ready().await.unwrap();
-    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    // A new leader uploads at once, and its gauges show the state from before the restart.
+    let resumed = wait::until("the leader's first round", wait::DEADLINE, async || {
+        let log = site.cluster.logs().remove(0).1;
+        let (_, last_start) = log.rsplit_once("starting an etcd server").unwrap();
+        let has_looked = last_start.contains("this cluster owns the archive");
+        has_looked.then_some(()).ok_or("not logged")
+    });
+    resumed.await.unwrap();
     marked_time(&site.cluster).await;
     put(&site.cluster, 0, "who", "late").await;
     let time = marked_time(&site.cluster).await;
@@ -37,7 +44,10 @@ async fn replace(site: &mut Site, make: &str, flags: &[&str]) {
     let member = site.cluster.founding_flags(0).unwrap().join(" ");
     site.run(&format!("{make} {member}"), 0);
     site.cluster.set_flags(0, flags).unwrap();
-    start_and_write(&mut site.cluster, "new").await;
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    wait_gauge(&site.cluster, "revision", |it| it > 0).await;
+    site.write(&["put who new"]).await;
 }
 
 #[tokio::test]
@@ -90,10 +100,14 @@ async fn a_cluster_without_a_timeline_does_not_take_the_old_clusters_state_for_i
         site.run(&format!("snapshot restore saved.db {member} {bump}"), 0);
         new.start_all().unwrap();
         new.wait_ready().await.unwrap();
-        put(&new, 0, "who", "own").await;
+        let own = put(&new, 0, "who", "own").await;
         let time = marked_time(&new).await;
         if does_old_go_on {
             site.write(&["put who straggler"]).await;
+            let revert = format!("revert who --archive=archive --yes --to={own}");
+            let (_, refusal) = site.run_at(&new.url(0), &revert, 1);
+            assert!(refusal.contains("leave out --archive"), "{refusal}");
+            assert!(!refusal.contains("--to="), "{refusal}");
         }
         let revert = format!("revert who --archive=archive --yes --to={time}");
         let (_, refusal) = site.run_at(&new.url(0), &revert, 1);
@@ -111,6 +125,22 @@ async fn a_discarded_branch_does_not_answer_for_a_time_after_its_end() {
     site.restore(&format!("--to=2 {BUMP} --take-over")).await;
     site.wait_roles(&["former owner", "owner"]).await;
     let revert = format!("revert who --archive=archive --yes --to={time}");
-    site.says(&revert, 1, "give a revision");
+    let discarded = "discarded its writes after revision 2";
+    site.says(&revert, 1, discarded);
+    site.says(
+        &format!("archive extract archive a.db --to={time}"),
+        0,
+        discarded,
+    );
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn a_parent_serves_its_last_revision_if_the_next_timeline_has_no_base_for_it() {
+    let mut site = production().await;
+    replace(&mut site, "recover --apply old", &[]).await;
+    let ids = site.wait_roles(&["owner", "successor"]).await;
+    fs::remove_dir_all(site.path("archive").join(&ids[1]).join("base")).unwrap();
+    site.run("revert who --archive=archive --yes --to=2", 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
 }

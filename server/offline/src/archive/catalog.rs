@@ -270,6 +270,16 @@ impl Catalog {
         self.inherited.map(|it| it.revision) >= Some(self.end().revision) && self.sequel.is_none()
     }
 
+    /// The last revision that a restore is known to have kept, if that is before the end.
+    pub fn discarded_after(&self) -> Option<i64> {
+        let kept = self
+            .inherited
+            .map(|it| it.revision)
+            .or(self.restored_from)?;
+        (self.restored_from.is_some() && self.sequel.is_none() && kept < self.end().revision)
+            .then_some(kept)
+    }
+
     /// Whether this cluster was a standby of `parent`'s. A recovered one only inherits the record.
     pub(super) fn was_standby_of(&self, parent: &Self) -> bool {
         self.has_source()

@@ -40,7 +40,7 @@ pub fn choose(
     }
     let has_owner = catalogs.iter().any(|it| it.role == Role::Owner);
     let copies = Vec::from_iter(catalogs.extract_if(.., |it| it.role == Role::Copy));
-    let outdone = outdone_standbys(&catalogs, target)?;
+    let outdone = outdone_by_ancestors(&catalogs, target)?;
     // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
@@ -101,15 +101,22 @@ pub fn choose(
     }
 }
 
-/// The ids of the standbys that leave `target` to their sources.
-fn outdone_standbys(all: &[Catalog], target: Target) -> Result<Vec<String>, ArchiveError> {
+/// The ids of the timelines that leave `target` to an ancestor: those of standbys, and those whose
+/// first base came after it.
+fn outdone_by_ancestors(all: &[Catalog], target: Target) -> Result<Vec<String>, ArchiveError> {
     let mut outdone = Vec::new();
-    for standby in all.iter().filter(|it| !it.is_disputed) {
-        let line = ancestors(standby, all);
+    for child in all.iter().filter(|it| !it.is_disputed) {
+        let line = ancestors(child, all);
+        let is_inherited = |revision| {
+            child
+                .parent
+                .as_ref()
+                .is_some_and(|it| revision <= it.revision)
+        };
         let witness = match target {
-            Target::Time(time) => witness(standby, all, time),
+            Target::Time(time) => witness(child, all, time),
             Target::Revision(revision) | Target::Position(Position { revision, .. })
-                if standby.has_followed()
+                if (child.has_followed() || is_inherited(revision) && !child.reaches(revision))
                     && (line[1..].iter())
                         .any(|it| has_passed_on(it, target) && it.reaches(revision)) =>
             {
@@ -119,7 +126,7 @@ fn outdone_standbys(all: &[Catalog], target: Target) -> Result<Vec<String>, Arch
         };
         match witness {
             Witness::Own => {}
-            Witness::Source => outdone.push(standby.id().to_owned()),
+            Witness::Source => outdone.push(child.id().to_owned()),
             Witness::Unknown => {
                 let ids = line[1..].iter().map(|it| it.id().to_owned());
                 return Err(ArchiveError::Undated(ids.collect()));

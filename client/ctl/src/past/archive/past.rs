@@ -17,7 +17,7 @@ use quoin_offline::archive::{
 use tonic::Code;
 
 use super::connected::locate;
-use super::point::{Point, describe_gap, is_after_end};
+use super::point::{Point, describe_end, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
@@ -121,13 +121,29 @@ impl ArchivedPast {
             Err(failure) if self.is_current(catalog) => {
                 return Err(with_own_revision(client, target, failure).await);
             }
-            read => read?,
+            Err(failure) => return Err(self.with_own_history(catalog, target, failure)),
+            Ok(read) => read,
         };
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain("That timeline is of another cluster, or from before a restore.");
         }
         Ok(State::Saved(pairs, point.position.revision))
+    }
+
+    /// Replaces the advice to take the end of another timeline, which a restore may have discarded.
+    fn with_own_history(&self, other: &Catalog, target: Target, mut failure: Failure) -> Failure {
+        if matches!(target, Target::Revision(_)) && is_after_end(other, target) {
+            failure.diagnosis = format!(
+                "Next: for a revision of this cluster, which is at {}, leave out --archive. \
+                 Timeline {} is of another cluster or from before a restore; `quoinctl archive \
+                 list {}` shows what the archive has",
+                self.cluster.revision,
+                other.id(),
+                self.source.word()
+            );
+        }
+        failure
     }
 
     /// Refuses a time by which the cluster may have had writes beyond the end of `catalog`, which
@@ -161,17 +177,16 @@ impl ArchivedPast {
         if is_covered {
             return Ok(());
         }
-        let text = match &catalog.sequel {
-            Some(sequel) if is_after_end(catalog, target) => describe_gap(catalog, sequel),
-            _ => format!(
+        let text = describe_end(catalog, target).unwrap_or_else(|| {
+            format!(
                 "the timeline ends at revision {end}, and this cluster may have writes from before \
                  that time which it lacks"
-            ),
-        };
+            )
+        });
         let mut failure = Failure::new(STATUS_ERROR, text);
         failure.diagnosis = format!(
-            "Next: give a revision instead of the time, or add --timeline={} to take its state \
-             without those writes",
+            "Next: give a revision instead of the time, or add --timeline={} to take that timeline's \
+             state all the same",
             catalog.id()
         );
         Err(with_own_revision(client, target, failure).await)

@@ -1,9 +1,7 @@
 //! Reads the state at a target, and describes the point that was reached.
 
 use quoin_base::wall_time::ERROR_MAX;
-use quoin_offline::archive::{
-    ArchiveError, Catalog, Past, Position, REVISION_BUMP, Role, Sequel, Target,
-};
+use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUMP, Role, Target};
 use serde_json::{Value, json};
 
 use super::source::{Source, Told};
@@ -81,8 +79,8 @@ impl Point {
             if catalog.followed_until == Some(i64::MAX) && matches!(target, Target::Latest) {
                 crate::complain("Note: this is a standby's timeline; its source's may be newer.");
             }
-            if let Some(sequel) = undated_writes(catalog, target) {
-                crate::complain(&format!("Warning: {}.", describe_gap(catalog, sequel)));
+            if let Some(text) = describe_end(catalog, target) {
+                crate::complain(&format!("Warning: {text}."));
             } else if point.is_after_end {
                 crate::complain(&format!(
                     "Warning: the archive ends at {}, before the time that was asked for. Any \
@@ -182,21 +180,27 @@ pub(crate) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
     }
 }
 
-/// The timeline that has writes which `catalog` lacks, if they may be from before `target`.
-fn undated_writes(catalog: &Catalog, target: Target) -> Option<&Sequel> {
-    let is_late = matches!(target, Target::Time(_)) && is_after_end(catalog, target);
-    catalog.sequel.as_ref().filter(|_| is_late)
-}
-
-pub(super) fn describe_gap(catalog: &Catalog, sequel: &Sequel) -> String {
-    format!(
-        "the archive ends at revision {}, before the time that was asked for, and has no times \
-         for any writes that came next. Its next state, revision {} of timeline {}, has those \
-         that survived",
-        catalog.end().revision,
-        sequel.revision,
-        sequel.timeline
-    )
+/// For a time after the end of `catalog`, says how the next cluster's state differs from that end.
+pub(super) fn describe_end(catalog: &Catalog, target: Target) -> Option<String> {
+    if !matches!(target, Target::Time(_)) || !is_after_end(catalog, target) {
+        return None;
+    }
+    let end = catalog.end().revision;
+    let difference = match (catalog.discarded_after(), &catalog.sequel) {
+        (Some(kept), _) => format!(
+            "a restore may have discarded its writes after revision {kept}. This is the old \\
+             cluster's state, also if the restored one served at that time"
+        ),
+        (None, Some(sequel)) => format!(
+            "has no times for any writes that came next. Its next state, revision {} of timeline \
+             {}, has those that survived",
+            sequel.revision, sequel.timeline
+        ),
+        (None, None) => return None,
+    };
+    Some(format!(
+        "the archive ends at revision {end}, before the time that was asked for, and {difference}"
+    ))
 }
 
 /// The `--to` that names exactly this position.
