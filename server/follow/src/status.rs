@@ -18,6 +18,7 @@ const UNDEPOSED: &str = "the old source was never deposed, so it takes writes to
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
     if figures.problem.is_empty()
+        && !Note::Drill.is_set(local)
         && let Err(error) = local.check_flags()
     {
         figures.problem = error.to_string();

@@ -44,7 +44,7 @@ pub(super) fn advice(survey: &Survey) -> String {
     let revision = headers.map(|it| it.revision).max().unwrap_or(1);
     let largest = match survey.largest_prefixes.join(", ") {
         none if none.is_empty() => "On Quoin, 'quoinctl top' shows what takes the room".to_owned(),
-        some => format!("The largest prefixes, with their history, are {some}"),
+        some => format!("The largest prefixes, with their history, are {some}, by a sample"),
     };
     if survey
         .answers()
