@@ -60,6 +60,8 @@ export class Cluster {
       "initial-advertise-peer-urls": member.peer,
       "initial-cluster": this.members.map(({ name, peer }) => `${name}=${peer}`).join(","),
       "bcrypt-cost": 4,
+      // A member drops a token that it has not seen for this long, and most calls go to one member.
+      "auth-token-ttl": 3600,
       // So that the page Top has slow calls to show.
       "warning-unary-request-duration": "5ms",
       ...(archives && { archive: `file://${this.archive}`, "archive-interval": "1s" }),
