@@ -48,7 +48,9 @@ pub use self::format::meta::Identity;
 pub use self::format::position::{Applied, Recovered};
 pub use self::format::record::RecordInfo;
 pub use self::format::table::Table;
-pub use self::format::table::{ARCHIVE_ROW, AUTH_ENFORCED_ROW, MOVE_ROW, SOURCE_ROW, TIME_MARK_ID};
+pub use self::format::table::{
+    ARCHIVE_ROW, AUTH_ENFORCED_ROW, MOVE_NOTE_ID, MOVE_ROW, SOURCE_ROW, TIME_MARK_ID,
+};
 pub use self::handle::Backend;
 pub use self::transfer::export::Snapshot;
 pub use self::transfer::stage::Staging;

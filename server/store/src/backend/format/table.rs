@@ -22,6 +22,10 @@ pub const SOURCE_ROW: &[u8] = b"quoinSource";
 /// marks.
 pub const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");
 
+/// Those whose ids differ from this one in that way hold the notes of a move.
+#[doc(hidden)]
+pub const MOVE_NOTE_ID: u64 = u64::from_be_bytes(*b"follow\0\0");
+
 /// One small table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

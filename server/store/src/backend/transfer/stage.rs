@@ -31,11 +31,10 @@ use crate::backend::format::level::{IMPORTED_ROW, LINEAGE_ROW};
 use crate::backend::format::meta::Meta;
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::record::RecordInfo;
-use crate::backend::format::table::Table;
+use crate::backend::format::table::{MOVE_NOTE_ID, Table};
 use crate::backend::format::version::StateVersion;
 use crate::backend::view::cold::ColdStore;
 use crate::backend::view::read_view::Tables;
-use crate::backend::view::row_table::RowTable;
 
 /// A state being received.
 #[derive(Debug)]
@@ -171,9 +170,13 @@ impl Staging {
         // Begun anew by all founders; those that were made from different streams
         // differ in the value for good, so that it can be noticed.
         self.position.digest.base = Some(applied.index);
-        for table in [Table::Members, Table::MembersRemoved, Table::Cluster] {
-            self.rows.retain(|(of, _)| *of != table);
-            *self.tables.table_mut(table) = RowTable::default();
+        let is_dropped = |(table, key): &(Table, Bytes)| match table {
+            // The mark of a move stays, and its notes guard against data loss and a split brain.
+            Table::Members => !key.starts_with(&MOVE_NOTE_ID.to_be_bytes()[..6]),
+            table => matches!(table, Table::MembersRemoved | Table::Cluster),
+        };
+        for (table, key) in self.rows.extract_if(.., is_dropped) {
+            self.tables.table_mut(table).remove(&key);
         }
     }
 
