@@ -188,7 +188,7 @@ pub(super) fn describe_end(catalog: &Catalog, target: Target) -> Option<String> 
     let end = catalog.end().revision;
     let difference = match (catalog.discarded_after(), &catalog.sequel) {
         (Some(kept), _) => format!(
-            "a restore may have discarded its writes after revision {kept}. This is the old \\
+            "a restore may have discarded its writes after revision {kept}. This is the old \
              cluster's state, also if the restored one served at that time"
         ),
         (None, Some(sequel)) => format!(
