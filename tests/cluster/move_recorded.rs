@@ -18,7 +18,8 @@
 //! standby after it has seen the primary restored, and `v12-promoted` after its promotion. The
 //! primary had stopped before the promotion. `v12-diverged` is a standby whose primary has returned
 //! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
-//! without `standby.json`.
+//! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
+//! has failed `move rehearse`.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -185,6 +186,15 @@ async fn a_recorded_standby_knows_the_restore_of_its_diverged_primary() {
     };
     moving::complete(&standby, 0, promote).await.unwrap();
     moving::wait_phase(&source, MovePhase::Deposed)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_recorded_follower_knows_that_its_hash_differed() {
+    let follower = start(Options::new(1), Some("v12-unequal"));
+    let differs = |it: &MoveStatusResponse| it.problem.contains("its source: HashKV at revision 2");
+    moving::wait_status(&follower, "the difference", differs)
         .await
         .unwrap();
 }

@@ -46,10 +46,12 @@ pub(crate) async fn ask(member: &Connection, revision: i64) -> Result<HashKv> {
 }
 
 /// Both hashes at `revision`, as in [`ask`]. `None` if this cluster lacks a part of that history.
+/// `bumps` are the revisions to which restores have bumped an etcd.
 pub(crate) async fn compare(
     local: &Local,
     member: &Connection,
     revision: i64,
+    bumps: &[i64],
 ) -> Result<Option<Hashes>> {
     // The hash of a given revision would stay the same.
     for attempt in 0..if revision == 0 { ATTEMPTS_COUNT } else { 1 } {
@@ -66,7 +68,8 @@ pub(crate) async fn compare(
         let is_whole = before.phase() != MovePhase::Seeding
             && before.breaks_count == local.mark().breaks_count;
         if is_whole && view.revision() >= revision && view.compact_revision() <= compacted {
-            let own = blocking::spawn(move || view.hash_kv_compacted(revision, compacted));
+            let bumps = bumps.to_vec();
+            let own = blocking::spawn(move || view.hash_kv_bumped(revision, compacted, &bumps));
             return Ok(Some(Hashes {
                 revision,
                 own: own.await??.hash,

@@ -7,11 +7,10 @@
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
 use quoin_state::moving::MoveMark;
+use quoin_store::backend::MOVE_NOTE_ID;
 
 use crate::error::Result;
 use crate::member::Local;
-
-const FIRST_ID: u64 = u64::from_be_bytes(*b"follow\0\0");
 
 /// The number of each kind is stored.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +37,10 @@ pub(crate) enum Note {
     BumpedRevision = 9,
     /// The timeline that the source has begun since it diverged.
     SourceFork = 10,
+    /// The difference that the last preflight check has found between the hashes.
+    Difference = 11,
+    /// A Raft index that etcd had applied.
+    EtcdIndex = 12,
 }
 
 impl Note {
@@ -48,7 +51,11 @@ impl Note {
                 let is_before = mark.phase() != MovePhase::Seeding;
                 format!("{} ", mark.breaks_count + u64::from(is_before))
             }
-            Self::SourceEpoch | Self::UsersPoint | Self::BumpedRevision => {
+            Self::SourceEpoch
+            | Self::UsersPoint
+            | Self::BumpedRevision
+            | Self::Difference
+            | Self::EtcdIndex => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
             Self::KeptRevision | Self::Drill | Self::Undeposed => {
@@ -61,7 +68,7 @@ impl Note {
 
     /// Empty if there is no such note.
     pub(crate) fn read(self, local: &Local) -> String {
-        let stored = local.cluster.published_name(FIRST_ID + self as u64);
+        let stored = local.cluster.published_name(MOVE_NOTE_ID + self as u64);
         let subject = self.subject(&local.mark());
         let text = stored.as_deref().and_then(|it| it.strip_prefix(&subject));
         text.unwrap_or_default().to_owned()
@@ -77,7 +84,7 @@ impl Note {
 
     pub(crate) fn encode(self, local: &Local, text: &str) -> MemberAttributes {
         MemberAttributes {
-            member_id: FIRST_ID + self as u64,
+            member_id: MOVE_NOTE_ID + self as u64,
             name: self.subject(&local.mark()) + text,
             client_urls: Vec::new(),
         }

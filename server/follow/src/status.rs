@@ -83,6 +83,9 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
              check each before you repeat it",
             mark.mirrored_revision + 1
         )
+    } else if mark.problem.is_empty() && Note::Difference.is_set(local) {
+        let difference = Note::Difference.read(local);
+        format!("this copy may differ from its source: {difference}")
     } else {
         mark.problem.clone()
     };
@@ -162,6 +165,11 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (Seeding, _) => LOST_SOURCE,
         (Following, _) if has_problem => LOST_SOURCE,
+        (Following, _) if Note::Difference.is_set(local) => {
+            "point the clients at the source. If one of its members differs from the others, replace \
+             that and repeat `quoinctl move rehearse`. Otherwise save this cluster's snapshot, and \
+             start it again from empty data directories"
+        }
         (Following, SourceKind::Etcd) if mark.cuts_count > 0 => {
             "point the clients at etcd and stop this cluster, or run `quoinctl move cut` again"
         }

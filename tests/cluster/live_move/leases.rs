@@ -1,4 +1,4 @@
-//! A promotion keeps the TTL of a lease that a client of etcd has granted between two polls.
+//! A promotion keeps what has happened to a lease between two polls.
 
 use quoin_proto::etcdserverpb::request_op::Request;
 use quoin_proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
@@ -6,7 +6,7 @@ use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, moving::as_etcd, wait};
 
-use super::support::{ctl, force, pair};
+use super::support::{ctl, force, grant, pair};
 
 async fn regranted() -> (Cluster, Cluster) {
     let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
@@ -78,6 +78,12 @@ async fn a_forwarded_write_brings_the_ttl_of_its_lease() {
 #[tokio::test]
 async fn the_polls_correct_the_ttl() {
     let (etcd, quoin) = regranted().await;
+    wait_polls(&etcd).await;
+    assert_new_ttl_outlives(etcd, &quoin).await;
+}
+
+/// Waits until the follower has begun and ended a poll.
+pub(super) async fn wait_polls(etcd: &Cluster) {
     let polls_count = async || {
         let (_, text) = http::send_to(etcd.member(0).unwrap(), "GET", "/metrics", "")
             .await
@@ -95,5 +101,46 @@ async fn the_polls_correct_the_ttl() {
         (count >= due).then_some(()).ok_or(count)
     });
     polled.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_promotion_revives_no_revoked_lease() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let id = grant(&quoin, 900);
+    ctl(&quoin, &format!("put k v --lease={id}")).unwrap();
+    ctl(&quoin, &format!("lease revoke {id}")).unwrap();
+    etcd.kill_all().unwrap();
+    force(&quoin, Verb::Promote).await;
+    assert_eq!(ctl(&quoin, "lease list").unwrap(), "found 0 leases");
+}
+
+#[tokio::test]
+async fn a_slow_poll_does_not_undo_a_later_grant() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    quoin.terminate(0).await.unwrap();
+    let short = LeaseGrantRequest { id: 7, ttl: 100 };
+    etcd.lease(0).unwrap().lease_grant(short).await.unwrap();
+    let slow = [(
+        "QUOIN_FAILPOINTS",
+        "move-before-leases=1*sleep(1500)->pause".to_owned(),
+    )];
+    quoin.start_member_with(0, &slow).unwrap();
+    let polls = async |count| {
+        let is_reached = || {
+            quoin.logs()[0]
+                .1
+                .matches("failpoint move-before-leases: ")
+                .count()
+                >= count
+        };
+        wait::until_true("a poll", quoin_tests::moving::DEADLINE, is_reached)
+            .await
+            .unwrap();
+    };
+    polls(1).await;
+    ctl(&quoin, "lease revoke 7").unwrap();
+    let long = LeaseGrantRequest { id: 7, ttl: 3000 };
+    quoin.lease(0).unwrap().lease_grant(long).await.unwrap();
+    polls(2).await;
     assert_new_ttl_outlives(etcd, &quoin).await;
 }

@@ -6,6 +6,7 @@ mod leases;
 mod manual;
 mod promotion;
 mod redials;
+mod restores;
 mod rivals;
 mod rollback;
 mod snapshots;

@@ -20,7 +20,7 @@ pub(super) async fn standby_of(source: &Cluster) -> Cluster {
     started.unwrap()
 }
 
-async fn copy_volume(cluster: &mut Cluster) {
+pub(super) async fn copy_volume(cluster: &mut Cluster) {
     cluster.terminate(0).await.unwrap();
     copy_stopped_volume(cluster);
     cluster.start_all().unwrap();
@@ -36,7 +36,7 @@ fn copy_stopped_volume(cluster: &Cluster) {
     assert!(copied.unwrap().success());
 }
 
-fn return_on_copy(cluster: &mut Cluster) {
+pub(super) fn return_on_copy(cluster: &mut Cluster) {
     cluster.kill_all().unwrap();
     let data = &cluster.member(0).unwrap().data;
     fs::remove_dir_all(data).unwrap();

@@ -104,7 +104,7 @@ pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
     }
     let compared = match local.phase() {
         MovePhase::Seeding => Err(Error::Compacted(revision)),
-        _ => hashes::compare(local, source, revision).await,
+        _ => hashes::compare(local, source, revision, &[]).await,
     };
     match compared {
         Ok(Some(hashes)) => require_equal(hashes, source).map(|()| true),
@@ -133,7 +133,7 @@ pub(super) async fn audit(local: &Local, source: &Connection, proven: bool) -> R
         sleep_until(due).await;
         local.reached(source.revision().await?).await;
         let began = Instant::now();
-        let failure = match hashes::compare(local, source, 0).await {
+        let failure = match hashes::compare(local, source, 0, &[]).await {
             Ok(Some(hashes)) => require_equal(hashes, source).map(|()| None)?,
             Ok(None) => Some(Error::NotCompared),
             Err(error) => Some(error),

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::polls::{Polls, lift_abandoned_fences};
-use super::{ancestry, batches::commit_changes, seed};
+use super::{ancestry, batches::commit_changes, restored_etcd, seed};
 use crate::error::{Error, Result, within};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
@@ -70,6 +70,9 @@ pub(crate) async fn run(
         never = repeat_announcement(session, &source), if !source.is_etcd() => match never {},
     }
     let is_proven = !source.is_etcd() && Box::pin(ancestry::check(session, &source)).await?;
+    if source.is_etcd() {
+        Box::pin(restored_etcd::check_index(session, &source)).await?;
+    }
     if session.wasted_downloads.lock().is_zero() {
         session.report(None);
     }
@@ -319,7 +322,7 @@ impl Following {
     }
 
     async fn poll(&self, polls: &Mutex<Polls>) -> Infallible {
-        let mut leases_due = Instant::now();
+        let (mut leases_due, mut noted) = (Instant::now(), restored_etcd::Extent::default());
         loop {
             let mut polls = polls.lock().await;
             let mut result = Box::pin(polls.check_alarms()).await;
@@ -332,6 +335,8 @@ impl Following {
                 result = result.and(synced);
             }
             drop(polls);
+            let noting = restored_etcd::note_index(&self.session, &self.source, &mut noted);
+            result = result.and(Box::pin(noting).await);
             self.session.report(result.err().as_ref());
             sleep(TICK).await;
         }

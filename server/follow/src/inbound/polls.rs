@@ -74,7 +74,16 @@ impl Polls {
     }
 
     async fn sync_leases(&mut self, is_doubted: impl Fn(i64) -> bool) -> Result<()> {
-        let (rows, _) = self.differences(is_doubted).await?;
+        let followed = self.session.lessor.record_followed();
+        let (mut rows, _) = self.differences(is_doubted).await?;
+        step(|| {
+            failpoint!("move-before-leases");
+        })
+        .await;
+        let id = |row: &Row| row.key[..].try_into().map_or(0, i64::from_be_bytes);
+        *self.session.doubted_leases.lock() = rows.rows.iter().map(id).collect();
+        // A member has forwarded a grant or a revocation meanwhile, so etcd's answer may be older.
+        rows.rows.retain(|row| !followed.lock().contains(&id(row)));
         commit_rows(&self.session, rows).await
     }
 
@@ -118,6 +127,7 @@ impl Polls {
         let unsure: Vec<_> = listed
             .filter(|(id, ttl)| {
                 is_doubted(*id)
+                    || self.session.doubted_leases.lock().contains(id)
                     || ttl.is_none_or(|ttl| ttl == PLACEHOLDER_TTL && !self.confirmed.contains(id))
             })
             .collect();

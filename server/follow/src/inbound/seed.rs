@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::batches::{commit_changes, commit_rows, commit_seed};
 use super::snapshot::Snapshot;
-use super::{ancestry, superseded};
+use super::{ancestry, restored_etcd, superseded};
 use crate::error::{Error, Result};
 use crate::member::{Activity, step};
 use crate::source::{Connection, Spool};
@@ -34,7 +34,9 @@ pub(super) async fn load(
         session.check_releases()?;
     }
     let snapshot = Snapshot::download(session, source).await?;
-    if !source.is_etcd() {
+    if source.is_etcd() {
+        restored_etcd::check_bumps(session, &snapshot).await?;
+    } else {
         // The source may have had an election between the start of the feed and the snapshot.
         let spool_bytes = session.link()?.source.spool_bytes;
         spool.epoch = Spool::open(source, None, spool_bytes).await?.epoch;

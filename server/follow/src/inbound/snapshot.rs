@@ -149,6 +149,12 @@ impl Snapshot {
             .ok_or(Error::NoRoomToLoad(with_log(bytes) + self.bytes))
     }
 
+    /// See [`EtcdFile::bumps`].
+    pub(super) async fn bumps(self: &Arc<Self>) -> Result<Vec<i64>> {
+        let shared = Arc::clone(self);
+        Ok(blocking::spawn(move || shared.file.bumps()).await??)
+    }
+
     /// The rows to commit before the keys, which are then never here without their permissions.
     pub(super) fn ahead_of_keys(&self, local: &Local) -> Rows {
         Rows {
@@ -164,4 +170,11 @@ impl Snapshot {
             compact_revision: None,
         }
     }
+}
+
+/// The revisions to which restores have bumped `etcd`. Only a snapshot shows them.
+pub(crate) async fn bumps_of(local: &Local, etcd: &Connection) -> Result<Vec<i64>> {
+    let snapshot = Snapshot::download(local, etcd).await?;
+    Snapshot::reset_backoff(local);
+    snapshot.bumps().await
 }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use quoin_base::error_chain::error_chain;
+use quoin_store::backend::Table;
 use tokio::time::{Instant, sleep};
 
 use super::{batches::commit_rows, follow::Following, snapshot::Snapshot};
@@ -42,6 +43,27 @@ impl Following {
             never = copies => never,
             never = switches => never,
         }
+    }
+
+    /// Copies users that differ at the same auth revision, which a restored etcd uses again.
+    pub(crate) async fn verify_users(&self) -> Result<()> {
+        let session = &self.session;
+        if session.auth.revision() <= 1 {
+            return Ok(());
+        }
+        // The polls go on during the download, or members would refuse their clients.
+        let snapshot = Snapshot::download(session, &self.source).await?;
+        Snapshot::reset_backoff(session);
+        let _alone = self.users_turn.lock().await;
+        // At another auth revision, a poll takes a snapshot of its own.
+        if snapshot
+            .differences(session, &[Table::Auth])
+            .rows
+            .is_empty()
+        {
+            commit_rows(session, snapshot.differences(session, &AUTH_TABLES)).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn sync_users(&self) -> Result<()> {

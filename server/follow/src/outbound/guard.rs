@@ -244,6 +244,11 @@ impl Mirror<'_> {
         let problem = match (found, mark.stray_revision, mark.problem.len()) {
             (Ok(Ok(found)), 0, _) => found,
             (Ok(Ok(found)), _, 1..PROBLEM_BYTES_MAX) => format!("{}; then {found}", mark.problem),
+            (Ok(Err(error)), ..) if error.is_compacted() => {
+                "etcd was restored, or has compacted writes that this cluster does not have; \
+                 compare all keys"
+                    .to_owned()
+            }
             _ => String::new(),
         };
         session.commit(MoveStep::Close(problem)).await?;

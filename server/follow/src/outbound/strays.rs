@@ -89,10 +89,15 @@ pub(super) async fn describe(
             }
         }
     }
+    // No cut has compared the two, and the promotion has compacted this cluster's history.
+    let doubt = match session.mark().is_promoted {
+        true => ", unless etcd was restored or runs on an old volume: then compare all keys",
+        false => "",
+    };
     let Some((first, _)) = runs.first() else {
         let text = "etcd has ended leases or made revisions out of turn while it had no fence; \
                     it has no write to repeat here";
-        return Ok(text.to_owned());
+        return Ok(format!("{text}{doubt}"));
     };
     let name = |(first, last): &(i64, i64)| match first == last {
         true => first.to_string(),
@@ -103,7 +108,7 @@ pub(super) async fn describe(
     Ok(format!(
         "etcd has taken writes that this cluster does not have, at its revisions {}; `etcdctl \
          watch --prefix '' -w fields --rev={first}` there shows them by ModRevision; repeat only \
-         those",
+         those{doubt}",
         listed.join(", ")
     ))
 }

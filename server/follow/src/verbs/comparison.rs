@@ -12,6 +12,7 @@ use crate::error::{Result, within};
 use crate::hashes::{self, Hashes};
 use crate::member::{Local, TICK};
 use crate::source::{Connection, Prefer, Spool, path};
+use crate::{inbound::bumps_of, notes::Note};
 
 /// How fast a member of etcd is taken to hash until one was timed. Source: etcd 3.5 to 3.7.
 const HASHED_BYTES_PER_SECOND: f64 = 100e6;
@@ -33,7 +34,7 @@ impl Verb {
         let local = self.local.clone();
         let _activity = local.begin("comparing hashes");
         let (members, mut last) = (self.members_to_hash().await?, None);
-        let mark = local.mark();
+        let (mark, mut bumps) = (local.mark(), Vec::new());
         // Each member has at least this after a linearizable read, unless it has skipped writes.
         let known = match mark.follows() {
             true => local.revision(),
@@ -54,7 +55,7 @@ impl Verb {
                 _ => Some(self.leave(&local, member.member_id).await?),
             };
             let (endpoint, reached) = (&member.endpoint, member.revision().await?);
-            let difference = match hashes::compare(&local, member, 0).await? {
+            let difference = match Box::pin(compare(&local, member, &mut bumps)).await? {
                 _ if member.is_etcd() && reached < known => {
                     format!("{endpoint} is at revision {reached}, and etcd has had {known}")
                 }
@@ -67,6 +68,7 @@ impl Verb {
                     "HashKV at revision {revision} is {own} here and {theirs} at {endpoint}"
                 ),
                 Some(equal) => {
+                    forget_difference(&local, member).await?;
                     (last, hash_time) = (Some(equal), hash_time.max(equal.their_time));
                     continue;
                 }
@@ -80,7 +82,10 @@ impl Verb {
                 }
             };
             self.note_difference(&difference);
-            return Ok(());
+            return match mark.follows() {
+                true => Note::Difference.write(&local, &difference).await,
+                false => Ok(()),
+            };
         }
         if let Some(Hashes { revision, own, .. }) = last {
             let text = format!("keys and history are equal at revision {revision} (HashKV {own})");
@@ -208,5 +213,35 @@ impl Verb {
         // The followers show how long the leader will take.
         members.sort_by_key(|it: &Arc<Connection>| it.is_leader);
         Ok(members)
+    }
+}
+
+/// Compares with `member`, and after a difference again if a restore of etcd can explain it.
+async fn compare(
+    local: &Local,
+    member: &Connection,
+    bumps: &mut Vec<i64>,
+) -> Result<Option<Hashes>> {
+    let first = hashes::compare(local, member, 0, bumps).await?;
+    if member.is_etcd() && bumps.is_empty() && first.is_some_and(|it| it.own != it.theirs) {
+        // A verb that fails here has found no difference, and can be repeated.
+        *bumps = bumps_of(local, member).await?;
+        if !bumps.is_empty() {
+            return hashes::compare(local, member, 0, bumps).await;
+        }
+    }
+    Ok(first)
+}
+
+/// Drops the noted difference now that `equal` agrees, unless it was found at another member.
+async fn forget_difference(local: &Local, equal: &Connection) -> Result<()> {
+    let noted = Note::Difference.read(local);
+    let is_named = |endpoint: &String| noted.split(' ').any(|word| word == endpoint);
+    let is_of_another = equal.is_etcd()
+        && !is_named(&equal.endpoint)
+        && local.link()?.source.endpoints.iter().any(is_named);
+    match is_of_another {
+        true => Ok(()),
+        false => Note::Difference.set(local, false).await,
     }
 }

@@ -37,6 +37,10 @@ impl Verb {
         } = &*following;
         catch_up(&following).await?;
         if let Some(polls) = &following.polls {
+            if let Err(error) = Box::pin(following.verify_users()).await {
+                let text = format!("etcd's users were not compared: {}", error_chain(&error));
+                self.note(Kind::Obstacle, text);
+            }
             let _activity = session.begin("comparing leases and users");
             following.sync_users().await?;
             polls.lock().await.sync(true).await?;

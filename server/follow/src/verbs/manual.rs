@@ -61,12 +61,19 @@ impl Verb {
                 failpoint!("move-before-promote");
             })
             .await;
+            let differs = local.has_diverged() || Note::Difference.is_set(&local);
             if local.phase() == MovePhase::Seeding {
                 old_copy::restore(&local, bump).await?;
             }
             Note::Drill.set(&local, local.link.is_none()).await?;
             release::note_undeposed(&local).await?;
             local.commit(MoveStep::Promote(bump)).await?;
+            if differs && local.mark().is_of_etcd() {
+                // The guard looks only at etcd's revisions after this cluster's last.
+                let problem = "etcd had another history, and may have writes that this cluster \
+                               lacks; compare all keys before you stop it and remove --follow";
+                local.commit(closing(&local, problem)).await?;
+            }
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
             self.note(

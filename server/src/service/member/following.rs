@@ -25,9 +25,10 @@ impl Context {
     ) -> Result<(), Status> {
         // Before the source's users are here, any caller could add a member and so get the keys.
         let has_users = self.store.revision() > 1;
-        // Root can still repair the cluster. Without users here, anybody would pass for root.
-        let needs_users =
-            !(method.while_seeding || method.is_administration() && self.auth.is_enforced());
+        // Root can still repair the cluster, and save what may be the only copy. Without users
+        // here, anybody would pass for root.
+        let is_repair = method.is_administration() || method.path.ends_with("/Snapshot");
+        let needs_users = !(method.while_seeding || is_repair && self.auth.is_enforced());
         if needs_users {
             self.mover.users_checked().await;
         }

@@ -130,6 +130,23 @@ impl std::fmt::Debug for Image {
 }
 
 impl EtcdFile {
+    /// The revisions to which restores have bumped the store, ascending. Each has an empty row,
+    /// and etcd never compacts the last one. Blocks.
+    ///
+    /// # Errors
+    /// The file is damaged.
+    #[doc(hidden)]
+    pub fn bumps(&self) -> Result<Vec<i64>, ImportError> {
+        let mut bumps = Vec::new();
+        self.for_each(self.needed("key")?, &mut |row, value| {
+            if let (Ok((revision, false)), []) = (record::decode_key(row), value) {
+                bumps.push(revision.main);
+            }
+            Ok(())
+        })?;
+        Ok(bumps)
+    }
+
     /// Passes every record to `visit`, and returns whether that broke. Blocks.
     ///
     /// # Errors

@@ -26,23 +26,35 @@ pub struct HashKv {
 
 /// Hashes the records up to `revision`, which was checked.
 pub(super) fn run(view: &ReadTransaction, revision: i64) -> Result<HashKv, Error> {
-    compacted(view, revision, view.compact_revision())
+    compacted(view, revision, view.compact_revision(), &[])
 }
 
-/// The hash after a compaction at `compact_revision`, which is not below the view's.
+/// The hash after a compaction at `compact_revision`, which is not below the view's. etcd takes the
+/// empty rows at `bumps` for the puts of one more key.
 pub(super) fn compacted(
     view: &ReadTransaction,
     revision: i64,
     compact_revision: i64,
+    bumps: &[i64],
 ) -> Result<HashKv, Error> {
+    let bumps = &bumps[..bumps.partition_point(|it| *it <= revision)];
     let mut kept = live_revisions(view, revision, compact_revision);
-    if kept.is_empty() && !has_live_key(view, revision) {
+    if kept.is_empty() && bumps.is_empty() && !has_live_key(view, revision) {
         // etcd does not filter here; what it has on disk once compaction is
         // through is what was alive at the compact revision.
         kept = live_revisions(view, compact_revision, compact_revision);
     }
+    let is_kept = |bump: &&i64| **bump > compact_revision || Some(*bump) == bumps.last();
+    let mut rows = bumps
+        .iter()
+        .filter(is_kept)
+        .map(|it| Revision::new(*it, 0))
+        .peekable();
     let mut hash = empty();
     view.records.scan(0..=revision, &mut |revision, encoded| {
+        while let Some(row) = rows.next_if(|it| *it < revision) {
+            hash = append(hash, row, &[], false);
+        }
         let is_tombstone = record::is_tombstone(encoded);
         let is_skipped = if revision.main > compact_revision {
             false
@@ -55,7 +67,9 @@ pub(super) fn compacted(
         ControlFlow::Continue(())
     })?;
     Ok(HashKv {
-        hash: hash.value,
+        hash: rows
+            .fold(hash, |hash, row| append(hash, row, &[], false))
+            .value,
         compact_revision,
         hash_revision: revision,
     })

@@ -205,7 +205,26 @@ impl ReadTransaction {
     /// As [`Self::hash_kv`], for either revision.
     #[doc(hidden)]
     pub fn hash_kv_compacted(&self, revision: i64, compacted: i64) -> Result<HashKv, Error> {
-        hash::compacted(self, self.resolve(revision)?, self.resolve(compacted)?)
+        self.hash_kv_bumped(revision, compacted, &[])
+    }
+
+    /// The same for an etcd that restores have bumped to the revisions `bumps`.
+    ///
+    /// # Errors
+    /// As [`Self::hash_kv_compacted`].
+    #[doc(hidden)]
+    pub fn hash_kv_bumped(
+        &self,
+        revision: i64,
+        compacted: i64,
+        bumps: &[i64],
+    ) -> Result<HashKv, Error> {
+        hash::compacted(
+            self,
+            self.resolve(revision)?,
+            self.resolve(compacted)?,
+            bumps,
+        )
     }
 
     /// The hash of the newest records and of all that is kept beside them.

@@ -50,7 +50,7 @@ impl Tools {
         run(&self.etcdctl, &arguments)
     }
 
-    pub(super) fn utl(&self, line: &[&str]) -> Result<String> {
+    pub(crate) fn utl(&self, line: &[&str]) -> Result<String> {
         run(&self.etcdutl, line)
     }
 

@@ -14,7 +14,7 @@ use quoin_tests::{binaries, http, moving, wait};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::operator::{Operator, in_folder};
-use super::{client::FENCE, load::MEMBERS_COUNT};
+use super::{client::FENCE, load::MEMBERS_COUNT, restored};
 use crate::etcd_files::fill;
 use crate::etcd_files::releases::{self, Release, Releases};
 use crate::programs::{STEP_DEADLINE, Tell, same};
@@ -33,6 +33,7 @@ const REFUSALS_COUNT: usize = 300;
 pub async fn run(wanted: Releases<'_>, tell: Tell<'_>) -> Result<()> {
     let case = async |release: &Release| {
         in_folder(async |folder| {
+            restored::run(release, folder).await?;
             let mut case = Case::start(release, folder).await?;
             case.leave_v2_key().await?;
             case.diverge().await?;

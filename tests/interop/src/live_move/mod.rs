@@ -11,5 +11,6 @@ mod load;
 pub(crate) mod operator;
 pub mod postgres;
 pub mod releases;
+mod restored;
 mod workloads;
 mod writer;

@@ -455,6 +455,10 @@ pub const POINTS: &[Listed] = &[
         "a follower downloads a snapshot of its source",
     ),
     point(
+        "move-before-leases",
+        "a follower commits the leases that a poll has found",
+    ),
+    point(
         "move-before-seed-batch",
         "a follower commits records of that snapshot",
     ),

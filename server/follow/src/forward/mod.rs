@@ -4,19 +4,18 @@
 //! etcd. It acknowledges a forwarded write only once its own log has the revision, and never
 //! repeats a write whose outcome is unknown.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+mod leases;
+
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use prost::Message;
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinpb::{LeaseRecord, command::Request};
+use quoin_proto::quoinpb::command::Request;
 use quoin_proto::{etcdserverpb as pb, quoinapipb::MovePhase, raw::response_op::Response};
 use quoin_state::auth::Identity;
 use quoin_state::moving::{MoveMark, MoveStep};
-use quoin_state::proposal::{
-    Applied, ApplyError, KeysReply, Outcome, ProposalError, ReadError, ReadGate, ReadIndexFn,
-};
+use quoin_state::proposal::{Applied, KeysReply, Outcome, ReadError, ReadGate, ReadIndexFn};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::{Error, Refusal};
@@ -131,90 +130,6 @@ impl Forwarder {
                 Err(_) => return Err(Refusal::Unknown),
             }
             self.pause(&mark, deadline).await?;
-        }
-        Ok(None)
-    }
-
-    /// Renews a lease in etcd, and returns the encoded reply. `None`: this cluster keeps the time.
-    ///
-    /// # Errors
-    /// As [`Self::linearize`].
-    pub async fn keep_alive(&self, request: &pb::LeaseKeepAliveRequest) -> Result<Option<Bytes>> {
-        let ttl = |reply: pb::LeaseKeepAliveResponse| reply.ttl;
-        self.ask_lease(path::KEEP_ALIVE, request, request.id, ttl)
-            .await
-    }
-
-    /// Like [`Self::keep_alive`], for LeaseTimeToLive.
-    ///
-    /// # Errors
-    /// As [`Self::linearize`].
-    pub async fn time_to_live(
-        &self,
-        request: &pb::LeaseTimeToLiveRequest,
-    ) -> Result<Option<Bytes>> {
-        let ttl = |reply: pb::LeaseTimeToLiveResponse| reply.granted_ttl;
-        self.ask_lease(path::TIME_TO_LIVE, request, request.id, ttl)
-            .await
-    }
-
-    /// etcd's leases. `None`: this member's list applies.
-    ///
-    /// # Errors
-    /// As [`Self::linearize`].
-    pub async fn lease_ids(&self) -> Result<Option<Vec<i64>>> {
-        let mark = self.local.mark();
-        if !(mark.follows() && mark.is_of_etcd()) {
-            return Ok(None);
-        }
-        let list = self
-            .ask(path::LEASES, Bytes::new())
-            .await?
-            .map(pb::LeaseLeasesResponse::decode);
-        let list = list.transpose().map_err(|_| Refusal::Unreachable)?;
-        Ok(list.map(|list| list.leases.iter().map(|lease| lease.id).collect()))
-    }
-
-    /// Commits the TTL in etcd's reply before a client learns it, so that a promotion honours it. A
-    /// client of etcd may have granted the lease `id` since the leader's last poll.
-    async fn ask_lease<R: Message + Default>(
-        &self,
-        path: &'static str,
-        request: &impl Message,
-        id: i64,
-        ttl_of: impl FnOnce(R) -> i64,
-    ) -> Result<Option<Bytes>> {
-        let deadline = self.deadline();
-        let Some(reply) = self.ask(path, request.encode_to_vec().into()).await? else {
-            return Ok(None);
-        };
-        let ttl = ttl_of(R::decode(reply.clone()).map_err(|_| Refusal::Unreachable)?);
-        if ttl <= self.local.lessor.ttl(id).unwrap_or(0) {
-            return Ok(Some(reply));
-        }
-        match timeout_at(deadline, self.note_grant(id, ttl)).await {
-            Ok(Ok(())) => Ok(Some(reply)),
-            // This cluster has opened without the lease, and answers for it now.
-            Ok(Err(ProposalError::Apply(ApplyError::LeaseNotFound)))
-                if self.local.mark().takes_writes() =>
-            {
-                Ok(None)
-            }
-            _ => Err(Refusal::Unreachable),
-        }
-    }
-
-    async fn ask(&self, path: &'static str, message: Bytes) -> Result<Option<Bytes>> {
-        let deadline = self.deadline();
-        while let Some((mark, etcd)) = self.connect(Access::Lease, deadline).await? {
-            tokio::select! {
-                biased;
-                () = self.local.moving.wait_for(|now| now.cuts_count != mark.cuts_count) => {}
-                reply = etcd.call_encoded(path, message.clone(), ATTEMPT_TIMEOUT) => match reply {
-                    Ok(reply) => return Ok(Some(reply)),
-                    Err(_) => self.pause(&mark, deadline).await?,
-                },
-            }
         }
         Ok(None)
     }
@@ -340,49 +255,12 @@ impl Forwarder {
                 self.note_grant(id, ttl).await.ok()?;
                 Outcome::LeaseGrant { id, ttl, revision }
             }
-            _ => Outcome::LeaseRevoke { revision },
+            Request::LeaseRevoke(revoke) => {
+                self.note_revoke(revoke.id).await?;
+                Outcome::LeaseRevoke { revision }
+            }
+            _ => return None,
         })
-    }
-
-    /// Keeps a promotion from expiring the keys of `request` early: etcd's watch shows no TTLs. The
-    /// keys are here already, so no poll removes their leases. `None` if a TTL stays unknown.
-    async fn copy_ttls(&self, request: &Request) -> Option<()> {
-        let mut leases = BTreeSet::new();
-        for key in leased_keys(request) {
-            let info = self.local.store.read().key_info(key, 0).ok()?;
-            leases.extend(info.map(|it| it.lease).filter(|id| *id != 0));
-        }
-        // The limit on a transaction's operations bounds these calls.
-        let copies = leases.into_iter().map(|id| async move {
-            let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-            match self.time_to_live(&request).await {
-                Ok(Some(_)) => Some(()),
-                // A cut has copied every TTL, but a promotion could not.
-                Ok(None) => (!self.local.mark().is_promoted).then_some(()),
-                Err(_) => None,
-            }
-        });
-        join_all(copies).await.into_iter().collect()
-    }
-
-    async fn note_grant(&self, id: i64, ttl: i64) -> std::result::Result<(), ProposalError> {
-        let local = &self.local;
-        let lease = LeaseRecord {
-            id,
-            ttl,
-            remaining_ttl: 0,
-        };
-        match local.commit(MoveStep::Granted(lease)).await {
-            // A cut was under way. Its `Open` has the lease, or `Following` takes it again.
-            Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {
-                local
-                    .moving
-                    .wait_for(|mark| mark.phase() != MovePhase::Cutting)
-                    .await;
-                local.commit(MoveStep::Granted(lease)).await
-            }
-            noted => noted,
-        }
     }
 }
 
@@ -419,26 +297,6 @@ async fn reach(local: &Local, since: &MoveMark, revision: i64) {
         .applied
         .wait_until(|| local.revision() >= revision || is_cut(&local.mark()))
         .await;
-}
-
-/// The keys that `request` may put with a lease, in either branch of a transaction.
-fn leased_keys(request: &Request) -> Vec<&Bytes> {
-    fn of_put(put: &pb::PutRequest) -> Vec<&Bytes> {
-        Vec::from_iter((put.lease != 0 || put.ignore_lease).then_some(&put.key))
-    }
-    fn of_txn(txn: &pb::TxnRequest) -> Vec<&Bytes> {
-        let operations = txn.success.iter().chain(&txn.failure);
-        Vec::from_iter(operations.flat_map(|it| match &it.request {
-            Some(pb::request_op::Request::RequestPut(put)) => of_put(put),
-            Some(pb::request_op::Request::RequestTxn(nested)) => of_txn(nested),
-            _ => Vec::new(),
-        }))
-    }
-    match request {
-        Request::Put(put) => of_put(put),
-        Request::Txn(txn) => of_txn(txn),
-        _ => Vec::new(),
-    }
 }
 
 fn encode(request: &Request) -> Option<(&'static str, Bytes)> {

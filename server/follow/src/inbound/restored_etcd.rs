@@ -1,0 +1,67 @@
+//! Notices an etcd that has returned from a backup or on an old volume, whatever its revision.
+//!
+//! Such an etcd keeps its ids, and has no epochs that `ancestry` could check. Following it would
+//! delete the writes that only this cluster still has.
+
+use std::{sync::Arc, time::Duration};
+
+use quoin_proto::etcdserverpb::StatusResponse;
+use tokio::time::sleep;
+
+use super::{old_copy, snapshot::Snapshot};
+use crate::error::{Error, Result};
+use crate::member::{Local, TICK};
+use crate::notes::Note;
+use crate::source::{Connection, path};
+
+/// The revision, the auth revision and the lease ids of this cluster's copy.
+pub(super) type Extent = (i64, u64, Vec<i64>);
+
+/// Commits etcd's Raft index if the copy has changed since it was `noted`. Leases and users make no
+/// revision, so only that index shows their loss.
+pub(super) async fn note_index(local: &Local, etcd: &Connection, noted: &mut Extent) -> Result<()> {
+    let extent = (local.revision(), local.auth.revision(), local.lessor.ids());
+    if extent != *noted {
+        let index = status(etcd).await?.raft_applied_index;
+        Note::EtcdIndex.write(local, &index.to_string()).await?;
+        *noted = extent;
+    }
+    Ok(())
+}
+
+/// Fails with `Diverged` if etcd's Raft index has gone back.
+pub(super) async fn check_index(local: &Local, etcd: &Connection) -> Result<()> {
+    let Some(noted) = Note::EtcdIndex.number(local) else {
+        return Ok(());
+    };
+    // The verdict is final, and behind a proxy a member that lags may answer.
+    for pause in [Duration::ZERO, TICK] {
+        sleep(pause).await;
+        let status = status(etcd).await?;
+        if status.raft_index.max(status.raft_applied_index) >= noted.unsigned_abs() {
+            return Ok(());
+        }
+    }
+    Err(Error::Diverged(
+        "its Raft index has gone back, as after a restore or on an old volume".to_owned(),
+    ))
+}
+
+async fn status(etcd: &Connection) -> Result<StatusResponse> {
+    // After this read barrier, the member has all that any member had applied before.
+    etcd.revision().await?;
+    etcd.call(path::STATUS, &()).await
+}
+
+/// Fails with `Diverged` if a restore has bumped etcd's revision since this cluster's copy.
+pub(super) async fn check_bumps(local: &Local, snapshot: &Arc<Snapshot>) -> Result<()> {
+    let Some(own) = old_copy::whole_revision(local).filter(|it| *it > 1) else {
+        return Ok(());
+    };
+    match snapshot.bumps().await?.last() {
+        Some(bump) if *bump > own => Err(Error::Diverged(format!(
+            "it was restored from a backup, with a bump to revision {bump}"
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,133 @@
+//! A follower keeps its copy when its source returns with older data, also after its own recovery.
+
+use std::fs;
+
+use quoin_proto::etcdserverpb::LeaseGrantRequest;
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{self, as_etcd};
+
+use super::leases::wait_polls;
+use super::split_brain::{copy_volume, return_on_copy};
+use super::support::{assert_same, ctl, eventually, force, grant, pair, problem, restart};
+use crate::client_tls::{command, succeed};
+use crate::support::put;
+
+/// etcd loses the commands `lost`, and takes the commands `later` while its follower is down.
+async fn forked(lost: &[&str], later: &[&str]) -> (Cluster, Cluster) {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    for line in lost {
+        ctl(&etcd, line).unwrap();
+    }
+    assert_same(&etcd, &quoin).await;
+    eventually(&quoin, "user list", &ctl(&etcd, "user list").unwrap()).await;
+    quoin.kill_all().unwrap();
+    return_on_copy(&mut etcd);
+    for line in later {
+        ctl(&etcd, line).unwrap();
+    }
+    // These take its Raft index beyond the one that it had.
+    for id in 1..100 {
+        let request = LeaseGrantRequest { id, ttl: 900 };
+        etcd.lease(0).unwrap().lease_grant(request).await.unwrap();
+    }
+    quoin.start_all().unwrap();
+    (etcd, quoin)
+}
+
+#[tokio::test]
+async fn an_etcd_that_has_lost_only_leases_is_not_followed() {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    let leases = [(); 10].map(|()| grant(&quoin, 900));
+    wait_polls(&etcd).await;
+    quoin.kill_all().unwrap();
+    return_on_copy(&mut etcd);
+    quoin.start_all().unwrap();
+    problem(&quoin, "Raft index has gone back").await;
+    force(&quoin, Verb::Promote).await;
+    assert!(ctl(&quoin, "lease list").unwrap().contains(&leases[9]));
+    problem(&quoin, "compare all keys").await;
+}
+
+#[tokio::test]
+async fn a_cut_takes_etcds_users_also_at_the_same_auth_revision() {
+    let (_etcd, quoin) = forked(&["user add lost:word"], &["user add later:word"]).await;
+    eventually(&quoin, "move status", "seen current").await;
+    force(&quoin, Verb::Cut).await;
+    assert_eq!(ctl(&quoin, "user list").unwrap(), "later");
+}
+
+#[tokio::test]
+async fn unequal_hashes_stay_in_the_status_until_they_are_equal() {
+    let (etcd, mut quoin) = forked(&["put k lost"], &["put k later"]).await;
+    eventually(&quoin, "move rehearse", "compare the members").await;
+    restart(&mut quoin, &[]).await;
+    problem(&quoin, "may differ from its source").await;
+    let revision = put(&etcd, 0, "k", "both").await;
+    ctl(&etcd, &format!("compaction {revision}")).unwrap();
+    eventually(&quoin, "move rehearse", "are equal").await;
+    assert_eq!(moving::status(&quoin, 0).await.unwrap().problem, "");
+}
+
+#[tokio::test]
+async fn root_saves_the_only_copy_although_the_users_are_stale() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    for line in ["user add root:secret", "auth enable"] {
+        ctl(&etcd, line).unwrap();
+    }
+    eventually(&quoin, "--user=root:secret auth status", "true").await;
+    etcd.kill_all().unwrap();
+    eventually(&quoin, "--user=root:secret move status", "too old").await;
+    let file = quoin.member(0).unwrap().data.with_extension("db");
+    let save = format!("snapshot save {}", file.display());
+    ctl(&quoin, &save).unwrap_err();
+    ctl(&quoin, &format!("--user=root:secret {save}")).unwrap();
+}
+
+fn recover(cluster: &mut Cluster) {
+    cluster.kill_all().unwrap();
+    let data = &cluster.member(0).unwrap().data;
+    let old = data.with_extension("lost");
+    fs::rename(data, &old).unwrap();
+    let member = cluster.founding_flags(0).unwrap().join(" ");
+    let token = "--initial-cluster-token=recovered";
+    succeed(&mut command(&format!(
+        "recover --apply {} {member} {token}",
+        old.display()
+    )));
+}
+
+#[tokio::test]
+async fn a_recovered_standby_keeps_the_writes_that_its_primary_has_lost() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut a).await;
+    let lost = put(&a, 0, "lost", "v").await;
+    assert_same(&a, &b).await;
+    recover(&mut b);
+    return_on_copy(&mut a);
+    for line in [
+        "put k 1",
+        "put k 2",
+        "put k 3",
+        &format!("compaction {}", lost + 2),
+    ] {
+        ctl(&a, line).unwrap();
+    }
+    b.start_all().unwrap();
+    problem(&b, "has lost writes").await;
+    assert_eq!(ctl(&b, "get lost --consistency=s").unwrap(), "lost\nv");
+}
+
+#[tokio::test]
+async fn a_recovered_drill_does_not_depose_production() {
+    let (a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut b, &["--follow=", "--follow-user="]).await;
+    force(&b, Verb::Promote).await;
+    recover(&mut b);
+    b.set_flags(0, &[]).unwrap();
+    b.start_all().unwrap();
+    problem(&b, "takes writes too").await;
+    put(&a, 0, "k", "v").await;
+}
