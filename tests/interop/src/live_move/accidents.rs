@@ -33,7 +33,10 @@ const REFUSALS_COUNT: usize = 300;
 pub async fn run(wanted: Releases<'_>, tell: Tell<'_>) -> Result<()> {
     let case = async |release: &Release| {
         in_folder(async |folder| {
-            restored::run(release, folder).await?;
+            // The etcdctl of 3.4.16 cannot bump a revision.
+            if release.version.as_str() >= "3.5" {
+                restored::run(release, folder).await?;
+            }
             let mut case = Case::start(release, folder).await?;
             case.leave_v2_key().await?;
             case.diverge().await?;
