@@ -27,6 +27,7 @@ mod tail;
 mod hashes;
 mod member;
 mod notes;
+mod question;
 mod rival;
 mod session;
 

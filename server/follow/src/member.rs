@@ -1,6 +1,6 @@
 //! A member with its source, and the figures that its leader publishes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::{ops::Deref, sync::Arc, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
@@ -41,9 +41,6 @@ pub(crate) struct Local {
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
     /// A stream that a verb has opened for the next session.
     pub(crate) next_stream: parking_lot::Mutex<Option<(Arc<Connection>, Spool)>>,
-    /// The leases that the last poll found changed. The next one or a cut asks for them again,
-    /// because the poll's command may have come after that of a newer grant.
-    pub(crate) doubted_leases: parking_lot::Mutex<BTreeSet<i64>>,
     /// When a standby next compares hashes, in whichever session.
     pub(crate) audit_due: parking_lot::Mutex<Option<Instant>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
@@ -124,7 +121,6 @@ impl Local {
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
             next_stream: None.into(),
-            doubted_leases: BTreeSet::new().into(),
             audit_due: None.into(),
             intake: ().into(),
             window_end: None.into(),

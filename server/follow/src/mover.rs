@@ -12,12 +12,13 @@ use quoin_proto::quoinapipb::{
 };
 use quoin_proto::{quoinpb::MemberAttributes, reason::Reason};
 use quoin_state::cluster::Feature;
-use quoin_state::replica::{Replica, Tag};
+use quoin_state::replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Refusal, within};
-use crate::member::{Figures, Freshness, Local, TICK};
+use crate::member::{Freshness, Local, TICK};
+use crate::question::{Answer, Question};
 use crate::source::{Link, Prefer, Source};
 use crate::verbs::{Jobs, Verb, Work};
 use crate::{feed, forward::Forwarder, lead, notes::Note, status, vigil};
@@ -44,83 +45,6 @@ struct Shared {
     work: watch::Sender<Work>,
     jobs: Jobs,
     started: Instant,
-}
-
-/// With no field set, it asks for the status.
-#[derive(Message)]
-struct Question {
-    /// Names a verb, so that a repeated question does not start it again.
-    #[prost(uint64, tag = "1")]
-    job: u64,
-    /// Starts that verb.
-    #[prost(message, optional, tag = "2")]
-    request: Option<MoveRequest>,
-    #[prost(message, optional, tag = "3")]
-    standby: Option<AnnounceRequest>,
-    /// A member that asks for the figures, and whether it has `--follow`.
-    #[prost(uint64, tag = "4")]
-    member_id: u64,
-    #[prost(bool, tag = "5")]
-    has_source: bool,
-    /// That member has reached the source after the leader said that it could not.
-    #[prost(bool, tag = "6")]
-    reaches_source: bool,
-    /// The cut in `request` is to be followed by reverse replication.
-    #[prost(bool, tag = "7")]
-    replicates_back: bool,
-    /// Why the member that asks cannot connect to the source anew.
-    #[prost(string, optional, tag = "8")]
-    redial_failure: Option<String>,
-}
-
-#[derive(Message)]
-struct Answer {
-    #[prost(message, required, tag = "1")]
-    status: MoveStatusResponse,
-    /// `None` while the verb runs.
-    #[prost(message, optional, tag = "2")]
-    outcome: Option<MoveResponse>,
-    #[prost(message, optional, tag = "3")]
-    announced: Option<AnnounceResponse>,
-    #[prost(string, optional, tag = "4")]
-    refusal: Option<String>,
-    /// The name of the refusal's [`Reason`], if it has one.
-    #[prost(string, tag = "5")]
-    reason: String,
-    /// Milliseconds since the users were those of etcd; the maximum if never. Absent before 0.11.0.
-    #[prost(uint64, optional, tag = "6")]
-    users_age_millis: Option<u64>,
-    /// The leader cannot reach the source.
-    #[prost(bool, tag = "7")]
-    is_cut_off: bool,
-    /// The member of etcd that is to get no calls; else 0.
-    #[prost(uint64, tag = "8")]
-    avoided_id: u64,
-    /// The rest of the rollback window. Absent before 0.12.2.
-    #[prost(uint32, optional, tag = "9")]
-    window_left_seconds: Option<u32>,
-}
-
-impl Answer {
-    /// Takes the leader's figures over. The question was sent at `asked`.
-    fn update(&self, figures: &mut Figures, asked: Instant) {
-        let status = &self.status;
-        let time = |millis: Option<u64>| {
-            let millis = millis.filter(|millis| *millis < u64::MAX)?;
-            asked.checked_sub(Duration::from_millis(millis))
-        };
-        // An older leader reports a problem when it cannot copy the users.
-        let older_age = status.lag_millis.filter(|_| status.problem.is_empty());
-        let users_at = time(self.users_age_millis.or(older_age));
-        *figures = Figures {
-            source_revision: status.source_revision,
-            current_at: time(status.lag_millis).max(figures.current_at),
-            users_current_at: users_at.max(figures.users_current_at),
-            activity: status.activity.clone(),
-            problem: status.problem.clone(),
-            ..Figures::default()
-        };
-    }
 }
 
 impl Mover {
@@ -229,7 +153,7 @@ impl Mover {
 
     /// The leader's view, or else this member's.
     pub async fn status(&self) -> MoveStatusResponse {
-        match timeout(STATUS_TIMEOUT, self.ask(&Question::default())).await {
+        match timeout(STATUS_TIMEOUT, Question::default().ask(&self.local)).await {
             Ok(Ok(answer)) => answer.status,
             _ => MoveStatusResponse {
                 problem: "no leader of this release answers, so the phase may have changed"
@@ -257,7 +181,7 @@ impl Mover {
             ..Question::default()
         };
         loop {
-            let answer = self.ask(&question).await?;
+            let answer = question.ask(&self.local).await?;
             if let Some(outcome) = answer.outcome {
                 return Ok(MoveResponse {
                     status: Some(answer.status),
@@ -273,12 +197,11 @@ impl Mover {
     /// # Errors
     /// The standby is not this cluster's, or there is no leader.
     pub async fn announce(&self, standby: AnnounceRequest) -> Result<AnnounceResponse, Refusal> {
-        let answer = self
-            .ask(&Question {
-                standby: Some(standby),
-                ..Question::default()
-            })
-            .await?;
+        let question = Question {
+            standby: Some(standby),
+            ..Question::default()
+        };
+        let answer = question.ask(&self.local).await?;
         answer.announced.ok_or(Refusal::Unknown)
     }
 
@@ -325,6 +248,15 @@ impl Mover {
         answer: &mut Answer,
     ) -> Result<(), Error> {
         let Shared { jobs, work, .. } = &*self.shared;
+        if question.lease_id != 0 {
+            let Work::Following(following) = work.borrow().clone() else {
+                return Err(Error::Superseded);
+            };
+            following
+                .copy_lease(question.lease_id, question.expects_lease)
+                .await?;
+            answer.has_copied_lease = true;
+        }
         if question.member_id != 0 {
             self.compare_access(&question).await;
         }
@@ -400,19 +332,6 @@ impl Mover {
             && (local.link.as_ref()).is_some_and(|link| link.unreachable_time() > CUT_OFF_MAX)
     }
 
-    async fn ask(&self, question: &Question) -> Result<Answer, Refusal> {
-        let answer = self
-            .local
-            .call_leader(Tag::Move, &question.encode_to_vec())
-            .await;
-        let answer = answer.ok().and_then(|it| Answer::decode(it).ok());
-        let mut answer = answer.ok_or(Refusal::Unknown)?;
-        match answer.refusal.take() {
-            Some(text) => Err(Refusal::Leader(Reason::named(&answer.reason), text)),
-            None => Ok(answer),
-        }
-    }
-
     /// Keeps the metrics and the lag current on a member that does not lead.
     async fn copy_figures(&self) {
         let (local, mut reaches_source) = (&self.local, false);
@@ -433,7 +352,7 @@ impl Mover {
                 ..Question::default()
             };
             if local.term().is_none()
-                && let Ok(answer) = self.ask(&question).await
+                && let Ok(answer) = question.ask(&self.local).await
                 && local.term().is_none()
             {
                 local.sample_revision(answer.status.phase(), answer.status.revision);

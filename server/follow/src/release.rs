@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase, MoveStatusResponse};
 use quoin_proto::reason::Reason;
 use quoin_state::moving::MoveMark;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 use crate::error::{Error, Result, SPLIT_ADVICE};
 use crate::inbound::{is_own_successor, is_restored_source};
 use crate::member::{Concern, Local, TICK};
-use crate::source::{Connection, path};
+use crate::source::{Connection, fence, path};
 use crate::{notes::Note, rival, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
@@ -36,25 +37,36 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
 
 /// Reports a standby in `--follow` that has gone on without this primary. One that has switched
 /// over to a third cluster since its promotion no longer calls here. A restored cluster has
-/// forgotten its role, and reports any primary there. Runs until dropped.
+/// forgotten its role, and reports any primary or unfenced etcd there. Runs until dropped.
 pub(crate) async fn watch_standby(local: &Local) -> Infallible {
     let is_primary =
         |mark: &MoveMark| mark.takes_writes() && !mark.is_of_etcd() || mark.awaits_switchover();
     loop {
-        local.moving.wait_for(is_primary).await;
+        local
+            .moving
+            .wait_for(|mark| is_primary(mark) || mark.takes_writes())
+            .await;
         sleep(WATCH_PAUSE).await;
         let (mark, mut is_split, mut seen) = (local.mark(), false, None);
         if let Ok(link) = local.link()
             && let Ok(other) = link.source_or_successor().await
-            && !other.is_etcd()
-            && let Ok(status) = other.call(path::MOVE_STATUS, &()).await
+            // The guard watches the etcd from which this cluster has come.
+            && !(other.is_etcd() && mark.is_of_etcd())
         {
-            let is_open = match mark.has_standby(other.source.cluster_id) {
-                true => takes_writes(local, &status),
-                false => matches!(status.phase(), MovePhase::None | MovePhase::Open),
-            };
-            is_split = is_open && is_primary(&local.mark());
-            seen = Some(status);
+            match other.call(path::MOVE_STATUS, &()).await {
+                Ok(status) if is_primary(&mark) => {
+                    let is_open = match mark.has_standby(other.source.cluster_id) {
+                        true => takes_writes(local, &status),
+                        false => matches!(status.phase(), MovePhase::None | MovePhase::Open),
+                    };
+                    is_split = is_open && is_primary(&local.mark());
+                    seen = Some(status);
+                }
+                Err(error) if error.code() == Some(tonic::Code::Unimplemented) => {
+                    is_split = is_unfenced(&other).await;
+                }
+                _ => {}
+            }
         }
         rival::relay(local, seen.as_ref());
         let text = || {
@@ -65,6 +77,13 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
         };
         local.set_concern(Concern::Split, is_split.then(text));
     }
+}
+
+async fn is_unfenced(etcd: &Connection) -> bool {
+    let is_fence = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Corrupt;
+    fence::alarms(etcd)
+        .await
+        .is_ok_and(|alarms| !alarms.iter().any(is_fence))
 }
 
 async fn release(session: &Session) -> Result<()> {

@@ -150,7 +150,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "the source may have lost writes that only this cluster has. If no client has written \
              there since, keep this copy with `quoinctl move promote`. Otherwise that would lose \
              their writes: save this cluster's snapshot, point the clients at the source, and \
-             start this cluster again from empty data directories"
+             start this cluster again from empty data directories, with a new --archive if any"
         }
         (Seeding, _) if !has_problem || old_copy::whole_revision(local).is_none() => {
             "correct any problem shown; `quoinctl move status --wait` waits for the copy"

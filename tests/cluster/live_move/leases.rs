@@ -1,7 +1,10 @@
 //! A promotion keeps what has happened to a lease between two polls.
 
+use futures_util::future::join_all;
 use quoin_proto::etcdserverpb::request_op::Request;
-use quoin_proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
+use quoin_proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
+};
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, moving::as_etcd, wait};
@@ -143,4 +146,27 @@ async fn a_slow_poll_does_not_undo_a_later_grant() {
     quoin.lease(0).unwrap().lease_grant(long).await.unwrap();
     polls(2).await;
     assert_new_ttl_outlives(etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn clients_of_two_members_hand_ids_over() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 3).await;
+    let hand_over = async |id| {
+        let (mut giver, mut taker) = (quoin.lease(1).unwrap(), quoin.lease(2).unwrap());
+        let request = |ttl| LeaseGrantRequest { id, ttl };
+        let (first, second) = tokio::join!(giver.lease_grant(request(100)), async {
+            while let Err(status) = taker.lease_revoke(LeaseRevokeRequest { id }).await {
+                assert_eq!(status.code(), tonic::Code::NotFound, "{status}");
+            }
+            taker.lease_grant(request(3000)).await
+        });
+        first.and(second).unwrap();
+    };
+    join_all((1..=9).map(hand_over)).await;
+    etcd.kill_all().unwrap();
+    force(&quoin, Verb::Promote).await;
+    for id in 1..=9 {
+        let lease = ctl(&quoin, &format!("lease timetolive {id}")).unwrap();
+        assert!(lease.contains("TTL(3000s)"), "{lease}");
+    }
 }

@@ -2,16 +2,17 @@
 
 use std::fs;
 
+use futures_util::future::join_all;
 use quoin_proto::etcdserverpb::LeaseGrantRequest;
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
 
 use super::leases::wait_polls;
-use super::split_brain::{copy_volume, return_on_copy};
-use super::support::{assert_same, ctl, eventually, force, grant, pair, problem, restart};
+use super::split_brain::{copy_volume, return_on_copy, standby_of};
+use super::support::{assert_same, ctl, eventually, follow, force, grant, pair, problem, restart};
 use crate::client_tls::{command, succeed};
-use crate::support::put;
+use crate::support::{put, put_request};
 
 /// etcd loses the commands `lost`, and takes the commands `later` while its follower is down.
 async fn forked(lost: &[&str], later: &[&str]) -> (Cluster, Cluster) {
@@ -84,6 +85,45 @@ async fn root_saves_the_only_copy_although_the_users_are_stale() {
     let save = format!("snapshot save {}", file.display());
     ctl(&quoin, &save).unwrap_err();
     ctl(&quoin, &format!("--user=root:secret {save}")).unwrap();
+}
+
+#[tokio::test]
+async fn no_waiting_write_goes_to_an_etcd_on_an_old_volume() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    eventually(&quoin, "put lost v", "OK").await;
+    etcd.kill_all().unwrap();
+    problem(&quoin, &etcd.url(0)).await;
+    return_on_copy(&mut etcd);
+    let write = async |_| quoin.kv(0).unwrap().put(put_request("waiting", "v")).await;
+    assert!(join_all((0..4).map(write)).await.iter().all(Result::is_err));
+    problem(&quoin, "another history").await;
+    assert_eq!(ctl(&etcd, "get waiting").unwrap(), "");
+}
+
+#[tokio::test]
+async fn an_unfenced_etcd_with_another_id_is_reported() {
+    let (mut lost, mut promoted) = pair(as_etcd(Options::new(1)), 1).await;
+    lost.kill_all().unwrap();
+    force(&promoted, Verb::Promote).await;
+    let mut restored = Cluster::start(Options::new(1)).await.unwrap();
+    put(&restored, 0, "kept", "v").await;
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    for quoin in [&mut promoted, &mut restored] {
+        restart(quoin, &[&follow(&etcd)]).await;
+        problem(quoin, "takes writes too").await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_without_keys_keeps_its_users() {
+    let mut a = Cluster::start(Options::new(1)).await.unwrap();
+    let b = standby_of(&a).await;
+    copy_volume(&mut a).await;
+    ctl(&a, "role add lost").unwrap();
+    eventually(&b, "role list", "lost").await;
+    return_on_copy(&mut a);
+    problem(&b, "has lost changes of users").await;
 }
 
 fn recover(cluster: &mut Cluster) {

@@ -9,13 +9,12 @@ use futures_util::future::join_all;
 use prost::Message;
 use quoin_proto::quoinpb::{LeaseRecord, command::Request};
 use quoin_proto::{etcdserverpb as pb, quoinapipb::MovePhase};
-use quoin_state::moving::{MoveStep, Rows};
+use quoin_state::moving::MoveStep;
 use quoin_state::proposal::{ApplyError, ProposalError};
-use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
-use super::{ATTEMPT_TIMEOUT, Access, Forwarder, Result};
-use crate::{error::Refusal, member::TICK, source::path};
+use super::{ATTEMPT_TIMEOUT, Access, Forwarder, RETRY_PAUSE, Result};
+use crate::{error::Refusal, question::Question, source::path};
 
 impl Forwarder {
     /// Renews a lease in etcd, and returns the encoded reply. `None`: this cluster keeps the time.
@@ -67,15 +66,12 @@ impl Forwarder {
         id: i64,
         ttl_of: impl FnOnce(R) -> i64,
     ) -> Result<Option<Bytes>> {
-        let (deadline, before) = (self.deadline(), self.local.lessor.ttl(id));
+        let deadline = self.deadline();
         let Some(reply) = self.ask(path, request.encode_to_vec().into()).await? else {
             return Ok(None);
         };
         let ttl = ttl_of(R::decode(reply.clone()).map_err(|_| Refusal::Unreachable)?);
-        let is_known =
-            |own: Option<i64>| own == Some(ttl) || own > Some(ttl) && own != Some(PLACEHOLDER_TTL);
-        // A lease that was known before may have been revoked since etcd answered.
-        if ttl <= 0 || is_known(before) || is_known(self.local.lessor.ttl(id)) {
+        if ttl <= 0 || self.local.lessor.ttl(id) == Some(ttl) {
             return Ok(Some(reply));
         }
         match timeout_at(deadline, self.note_grant(id, ttl)).await {
@@ -126,55 +122,47 @@ impl Forwarder {
         join_all(copies).await.into_iter().collect()
     }
 
+    /// Waits until the log has a lease that etcd has granted, or what has become of it since.
     pub(super) async fn note_grant(
         &self,
         id: i64,
         ttl: i64,
     ) -> std::result::Result<(), ProposalError> {
-        let local = &self.local;
+        if self.have_copied(id, true).await {
+            return Ok(());
+        }
+        // After a cut this only raises a TTL. During one, `Open` may still bring the lease.
+        self.local
+            .moving
+            .wait_for(|mark| mark.phase() != MovePhase::Cutting)
+            .await;
         let lease = LeaseRecord {
             id,
             ttl,
             remaining_ttl: 0,
         };
-        match local.commit(MoveStep::Granted(lease)).await {
-            // A cut was under way. Its `Open` has the lease, or `Following` takes it again.
-            Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {
-                local
-                    .moving
-                    .wait_for(|mark| mark.phase() != MovePhase::Cutting)
-                    .await;
-                local.commit(MoveStep::Granted(lease)).await
-            }
-            noted => noted,
-        }
+        self.local.commit(MoveStep::Granted(lease)).await
     }
 
-    /// Removes a lease whose keys are gone here. `None` if a promotion may keep it.
+    /// The same for a revocation. `None` if a promotion may have kept the lease.
     pub(super) async fn note_revoke(&self, id: i64) -> Option<()> {
-        let local = &self.local;
-        let removal = MoveStep::Rows(Rows {
-            rows: vec![LeaseRow::removal(id).into()],
-            compact_revision: None,
-        });
-        // A cut takes etcd's list, in which another client may have this id again.
-        let removed = match local.phase() {
-            MovePhase::Following => local.commit(removal).await,
-            _ => Err(ApplyError::Superseded.into()),
+        (self.have_copied(id, false).await || !self.local.mark().is_promoted).then_some(())
+    }
+
+    /// Has the leader copy a lease. False if the cluster has opened, or the leader is too old.
+    async fn have_copied(&self, lease_id: i64, expects_lease: bool) -> bool {
+        let question = Question {
+            lease_id,
+            expects_lease,
+            ..Question::default()
         };
-        match removed {
-            Err(ProposalError::Apply(ApplyError::Superseded)) => {
-                (!local.mark().is_promoted).then_some(())
-            }
-            Err(_) => None,
-            Ok(()) => {
-                // This restores a lease that another client has been granted under the id
-                // meanwhile. The revocation stands without etcd's answer.
-                let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-                let _ = timeout(TICK, self.time_to_live(&request)).await;
-                Some(())
+        while self.local.mark().follows() {
+            match question.ask(&self.local).await {
+                Ok(answer) => return answer.has_copied_lease,
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
+        false
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::error::{Error, Refusal};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
-use crate::vigil;
+use crate::{inbound::vet, vigil};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A call that may be repeated goes to another member of etcd after this.
@@ -158,6 +158,9 @@ impl Forwarder {
                 mark = routed;
                 let link = self.local.link.as_ref().ok_or(Refusal::Unreachable)?;
                 if let Ok(etcd) = timeout_at(deadline, link.shared()).await.map_err(late)?
+                    && timeout_at(deadline, is_vetted(&self.local, &etcd))
+                        .await
+                        .map_err(late)?
                     && self.local.mark().epoch == mark.epoch
                     && vigil::may_forward(&self.local)
                 {
@@ -218,7 +221,7 @@ impl Forwarder {
             .ok()?
             .header?
             .revision;
-        if revision < known {
+        if revision < known + i64::from(matches!(request, Request::Put(_))) {
             // etcd has lost history, which the leader is about to notice.
             return None;
         }
@@ -264,6 +267,13 @@ impl Forwarder {
     }
 }
 
+async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
+    let vetted = timeout(ATTEMPT_TIMEOUT, vet(local, etcd)).await;
+    vetted
+        .inspect_err(|_| etcd.give_up())
+        .is_ok_and(|it| it.is_ok())
+}
+
 /// Waits until this member has the revision that etcd has now.
 async fn reach_source(local: &Local) {
     let (known, mark) = (local.revision(), local.mark());
@@ -271,6 +281,7 @@ async fn reach_source(local: &Local) {
         while mark.follows() && !quoin_failpoint::planted!("move-read-without-source") {
             if let Ok(link) = local.link()
                 && let Ok(etcd) = link.shared().await
+                && is_vetted(local, &etcd).await
             {
                 match timeout(ATTEMPT_TIMEOUT, etcd.revision()).await {
                     Ok(Ok(revision)) if revision >= known => return local.reached(revision).await,

@@ -90,7 +90,7 @@ async fn has_lost_users(local: &Local, source: &Connection) -> Result<bool> {
 /// is proven to have them all.
 pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
     let revision = local.revision();
-    if revision == 1 {
+    if revision == 1 && local.phase() != MovePhase::Following {
         return Ok(true);
     }
     let relation = ask(source, noted_point(local, revision)).await?.relation();
@@ -99,7 +99,7 @@ pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
             "it has lost changes of users or roles".to_owned(),
         ));
     }
-    if relation == Relation::Ancestor {
+    if revision == 1 || relation == Relation::Ancestor {
         return Ok(true);
     }
     let compared = match local.phase() {

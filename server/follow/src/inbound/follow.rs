@@ -13,6 +13,7 @@ use quoin_store::mvcc::record;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::lease_order::LeaseOrder;
 use super::polls::{Polls, lift_abandoned_fences};
 use super::{ancestry, batches::commit_changes, restored_etcd, seed};
 use crate::error::{Error, Result, within};
@@ -41,6 +42,7 @@ pub(crate) struct Following {
     pub(crate) source: Arc<Connection>,
     /// `None` for a Quoin, whose feed has everything.
     pub(crate) polls: Option<Mutex<Polls>>,
+    leases: Arc<LeaseOrder>,
     /// Held while etcd's users are copied, so that an older copy never follows a newer one.
     pub(super) users_turn: Mutex<()>,
     /// The log index of a Quoin source whose state this cluster has committed.
@@ -80,13 +82,15 @@ pub(crate) async fn run(
         Some(spool) => spool,
         None => Box::pin(catch_up(session, &source, id, needs_snapshot)).await?,
     };
+    let leases = Arc::new(LeaseOrder::new());
     let polls = source
         .is_etcd()
-        .then(|| Polls::new(session.clone(), Arc::clone(&source)).into());
+        .then(|| Polls::new(session.clone(), Arc::clone(&source), Arc::clone(&leases)).into());
     let following = Arc::new(Following {
         session: session.clone(),
         source,
         polls,
+        leases,
         users_turn: ().into(),
         index: watch::Sender::new(0),
     });
@@ -217,6 +221,15 @@ fn check_overlap(session: &Session, revision: i64, changes: &[Change]) -> Result
 }
 
 impl Following {
+    /// See [`LeaseOrder::copy`]. A caller that gives up must not end the session in mid-commit.
+    pub(crate) async fn copy_lease(self: Arc<Self>, id: i64, is_expected: bool) -> Result<()> {
+        let task = tokio::spawn(async move {
+            let copy = self.leases.copy(&self.session, id, is_expected);
+            self.session.ended.run_until_cancelled(copy).await
+        });
+        task.await.ok().flatten().ok_or(Error::Superseded)?
+    }
+
     async fn pump(&self, mut spool: Spool) -> Result<Infallible> {
         let session = &self.session;
         let (batch_bytes, mut intake) = (session.link()?.source.batch_bytes, None);

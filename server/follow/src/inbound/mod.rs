@@ -3,6 +3,7 @@
 mod ancestry;
 mod batches;
 mod follow;
+mod lease_order;
 pub(crate) mod old_copy;
 mod polls;
 mod restored_etcd;
@@ -14,4 +15,5 @@ mod user_polls;
 pub(crate) use ancestry::{is_own_successor, is_restored_source};
 pub(crate) use follow::{Following, run};
 pub(crate) use polls::Polls;
+pub(crate) use restored_etcd::vet;
 pub(crate) use snapshot::bumps_of;

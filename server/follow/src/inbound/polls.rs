@@ -11,7 +11,7 @@ use quoin_state::moving::Rows;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
 
-use super::batches::commit_rows;
+use super::lease_order::LeaseOrder;
 use crate::error::{Error, Result};
 use crate::member::{Concern, step};
 use crate::source::fence::{self, Fence};
@@ -29,6 +29,7 @@ pub(crate) struct Polls {
     session: Session,
     /// The member whose watch and snapshots the session uses.
     etcd: Arc<Connection>,
+    order: Arc<LeaseOrder>,
     /// Leases whose TTL equals a placeholder's, and is their real one.
     confirmed: BTreeSet<i64>,
     /// The leases that the present round of the audit has not reached.
@@ -36,10 +37,11 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    pub(super) fn new(session: Session, etcd: Arc<Connection>) -> Self {
+    pub(super) fn new(session: Session, etcd: Arc<Connection>, order: Arc<LeaseOrder>) -> Self {
         Self {
             session,
             etcd,
+            order,
             confirmed: BTreeSet::new(),
             unaudited: Vec::new(),
         }
@@ -74,17 +76,13 @@ impl Polls {
     }
 
     async fn sync_leases(&mut self, is_doubted: impl Fn(i64) -> bool) -> Result<()> {
-        let followed = self.session.lessor.record_followed();
-        let (mut rows, _) = self.differences(is_doubted).await?;
+        self.order.begin_poll();
+        let (rows, _) = self.differences(is_doubted).await?;
         step(|| {
             failpoint!("move-before-leases");
         })
         .await;
-        let id = |row: &Row| row.key[..].try_into().map_or(0, i64::from_be_bytes);
-        *self.session.doubted_leases.lock() = rows.rows.iter().map(id).collect();
-        // A member has forwarded a grant or a revocation meanwhile, so etcd's answer may be older.
-        rows.rows.retain(|row| !followed.lock().contains(&id(row)));
-        commit_rows(&self.session, rows).await
+        self.order.end_poll(&self.session, rows).await
     }
 
     /// Leases and the compact revision, and whether every listed lease was still there when asked
@@ -127,7 +125,6 @@ impl Polls {
         let unsure: Vec<_> = listed
             .filter(|(id, ttl)| {
                 is_doubted(*id)
-                    || self.session.doubted_leases.lock().contains(id)
                     || ttl.is_none_or(|ttl| ttl == PLACEHOLDER_TTL && !self.confirmed.contains(id))
             })
             .collect();

@@ -47,6 +47,22 @@ pub(super) async fn check_index(local: &Local, etcd: &Connection) -> Result<()> 
     ))
 }
 
+/// Must pass before a member uses a connection for a client. It may have reconnected before the
+/// leader, and its writes would take a restored etcd back to this cluster's revision.
+pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
+    let check = async || {
+        let known = local.revision();
+        match etcd.revision().await? {
+            theirs if theirs < known => Err(Error::Diverged(format!("it is at revision {theirs}"))),
+            _ => check_index(local, etcd).await,
+        }
+    };
+    etcd.vetted
+        .get_or_try_init(|| Box::pin(check()))
+        .await
+        .copied()
+}
+
 async fn status(etcd: &Connection) -> Result<StatusResponse> {
     // After this read barrier, the member has all that any member had applied before.
     etcd.revision().await?;

@@ -182,7 +182,8 @@ impl Mirror<'_> {
         let theirs = etcd.revision().await?;
         if theirs < session.cut_revision() {
             let reason = format!(
-                "etcd was restored or founded anew at revision {theirs}, and is not fenced"
+                "etcd was restored or founded anew at revision {theirs}, and is not fenced; if \
+                 clients have written there, compare all keys before you stop it"
             );
             session.commit(MoveStep::Halt(reason)).await?;
             return Err(Error::Superseded);

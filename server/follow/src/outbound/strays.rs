@@ -89,11 +89,8 @@ pub(super) async fn describe(
             }
         }
     }
-    // No cut has compared the two, and the promotion has compacted this cluster's history.
-    let doubt = match session.mark().is_promoted {
-        true => ", unless etcd was restored or runs on an old volume: then compare all keys",
-        false => "",
-    };
+    // An older etcd may have made other revisions up to `after` before this cluster reached it.
+    let doubt = ", unless etcd was restored or runs on an old volume: then compare all keys";
     let Some((first, _)) = runs.first() else {
         let text = "etcd has ended leases or made revisions out of turn while it had no fence; \
                     it has no write to repeat here";

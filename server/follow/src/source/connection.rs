@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     pub(crate) is_leader: bool,
     /// Of the API.
     pub(crate) version: String,
+    /// Set once the etcd behind it has shown no sign of a restore, which would end the connection.
+    pub(crate) vetted: tokio::sync::OnceCell<()>,
     wire: Box<dyn Wire>,
     account: Arc<Account>,
     opened: Instant,
@@ -98,6 +100,7 @@ impl Connection {
             member_id: 0,
             is_leader: false,
             version: String::new(),
+            vetted: tokio::sync::OnceCell::new(),
             wire,
             account,
             opened: Instant::now(),

@@ -82,10 +82,7 @@ impl Verb {
                 }
             };
             self.note_difference(&difference);
-            return match mark.follows() {
-                true => Note::Difference.write(&local, &difference).await,
-                false => Ok(()),
-            };
+            return Note::Difference.write(&local, &difference).await;
         }
         if let Some(Hashes { revision, own, .. }) = last {
             let text = format!("keys and history are equal at revision {revision} (HashKV {own})");

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -83,9 +83,6 @@ impl Lessor {
     pub(crate) fn follow(&self, row: &LeaseRow) -> Result<(), RecoverError> {
         let (id, stored) = row.decode()?;
         let inner = &mut *self.inner.lock();
-        if let Some(followed) = inner.followed.upgrade() {
-            followed.lock().insert(id);
-        }
         let keys = match inner.leases.remove(&id) {
             Some(mut old) => {
                 inner.timers.remove(id, &mut old);
@@ -103,15 +100,6 @@ impl Lessor {
             inner.orphans.insert(id, keys);
         }
         Ok(())
-    }
-
-    /// Collects the ids of the leases that change by a source's rows, until the set is dropped or
-    /// the next call replaces it.
-    #[doc(hidden)]
-    pub fn record_followed(&self) -> Arc<Mutex<BTreeSet<i64>>> {
-        let followed = Arc::default();
-        self.inner.lock().followed = Arc::downgrade(&followed);
-        followed
     }
 
     /// The TTL to propose for one that a client asks for: raised to the minimum,
@@ -490,8 +478,6 @@ struct Inner {
     serving: ServingClock,
     /// The number of renewals that wait in [`Lessor::clear_checkpoint`], by lease.
     clearings: BTreeMap<i64, usize>,
-    /// See [`Lessor::record_followed`].
-    followed: Weak<Mutex<BTreeSet<i64>>>,
 }
 
 /// Counts a renewal in [`Inner::clearings`] until it is dropped.
