@@ -71,10 +71,14 @@ impl Forwarder {
             return Ok(None);
         };
         let ttl = ttl_of(R::decode(reply.clone()).map_err(|_| Refusal::Unreachable)?);
-        if ttl <= 0 || self.local.lessor.ttl(id) == Some(ttl) {
-            return Ok(Some(reply));
-        }
-        match timeout_at(deadline, self.note_grant(id, ttl)).await {
+        let is_known = || ttl <= 0 || self.local.lessor.ttl(id) == Some(ttl);
+        let noted = tokio::select! {
+            biased;
+            // One copy serves all calls that wait for this lease.
+            () = self.local.applied.wait_until(is_known) => return Ok(Some(reply)),
+            noted = timeout_at(deadline, self.note_grant(id, ttl)) => noted,
+        };
+        match noted {
             Ok(Ok(())) => Ok(Some(reply)),
             // This cluster has opened without the lease, and answers for it now.
             Ok(Err(ProposalError::Apply(ApplyError::LeaseNotFound)))

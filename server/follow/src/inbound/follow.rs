@@ -42,7 +42,7 @@ pub(crate) struct Following {
     pub(crate) source: Arc<Connection>,
     /// `None` for a Quoin, whose feed has everything.
     pub(crate) polls: Option<Mutex<Polls>>,
-    leases: Arc<LeaseOrder>,
+    pub(crate) leases: Arc<LeaseOrder>,
     /// Held while etcd's users are copied, so that an older copy never follows a newer one.
     pub(super) users_turn: Mutex<()>,
     /// The log index of a Quoin source whose state this cluster has committed.

@@ -71,6 +71,10 @@ pub(super) async fn load(
     commit_rows(session, snapshot.ahead_of_keys(session)).await?;
     commit_records(session, &snapshot, tombstones, &activity).await?;
     let mut rows = snapshot.differences(session, &[Table::Lease]);
+    if source.is_etcd() {
+        // A member before 0.12.7 may have committed a grant since, so only a poll removes leases.
+        rows.rows.retain(|row| row.value.is_some());
+    }
     rows.compact_revision = image.compact_revision;
     commit_rows(session, rows).await?;
     session.note_users_current(snapshot.asked);

@@ -241,6 +241,7 @@ impl Verb {
 
     async fn fence_and_open(&self, following: &Following, polls: Option<&mut Polls>) -> Result<()> {
         let session = &following.session;
+        let _held = following.leases.hold().await;
         session.commit(MoveStep::Cut(())).await?;
         let drained = async {
             step(|| {
