@@ -206,7 +206,8 @@ async fn a_client_that_stalls_in_a_request_is_cut_off_and_an_idle_stream_is_not(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stream_is_charged_for_an_unfinished_message_and_not_for_a_finished_one() {
-    let cluster = start(&[]).await;
+    // After the first refusal, the member would cut the held messages off within 5 s.
+    let cluster = start(&["--client-stall-timeout=10m"]).await;
     let (request, charge) = (watch(300_000), f64::from(256 << 10));
     for transport in Transport::ALL {
         let what = format!("{transport:?}");
