@@ -69,6 +69,7 @@ fn situation_of(bug: &str) -> Option<Situation> {
     match bug {
         "raft-read-without-quorum" | "apply-expiry-of-old-leader" => Some(Situation::StaleLeader),
         "raft-fork-unnoticed" => Some(Situation::RolledBackVolumes),
+        "move-poll-undoes-lease" => Some(Situation::MoveFromEtcd),
         _ => None,
     }
 }

@@ -177,6 +177,10 @@ pub const PLANTS: &[Listed] = &[
         "a follower answers a linearizable read without asking etcd for its revision",
     ),
     plant(
+        "move-poll-undoes-lease",
+        "a poll of etcd's leases is committed over a later grant or revocation",
+    ),
+    plant(
         "enrol-founds-by-majority",
         "a majority of empty members founds a cluster although another member does not answer",
     ),

@@ -4,6 +4,7 @@
 //! the `link`, and clients that call members of both.
 
 mod clusters;
+mod lease_ids;
 mod operator;
 mod promotion;
 mod run;

@@ -3,7 +3,7 @@
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::storage::Loss;
 
-use super::clusters::Pair;
+use super::{clusters::Pair, lease_ids::Reuser};
 use crate::simulation::judge::judge;
 use crate::simulation::ledger::{FOLLOWER, SOURCE};
 use crate::simulation::link::{LATE_MAX, Quality};
@@ -105,6 +105,14 @@ impl Pair {
         self.worlds[FOLLOWER].start();
         self.link.quality.lock().latency_max = self.random.pick(&[1, 10, 80]).unwrap_or(1);
         self.link.quality.lock().stall = self.random.pick(&[0, 100, 250]).unwrap_or(0);
+        if self.link.is_to_etcd {
+            let reuser = Reuser {
+                shared: self.clients.shared.clone(),
+                hosts: self.worlds[FOLLOWER].around.hosts.clone(),
+                random: self.random.fork(),
+            };
+            self.clients.spawn(reuser.run());
+        }
         if self.link.is_to_etcd && !settings.is_calm && self.random.chance(600) {
             // Under faults a cut from etcd succeeds late, so few of them would meet the way back.
             self.repeat(
