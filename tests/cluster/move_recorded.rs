@@ -19,7 +19,8 @@
 //! primary had stopped before the promotion. `v12-diverged` is a standby whose primary has returned
 //! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
-//! has failed `move rehearse`.
+//! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
+//! role since.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -195,6 +196,18 @@ async fn a_recorded_follower_knows_that_its_hash_differed() {
     let follower = start(Options::new(1), Some("v12-unequal"));
     let differs = |it: &MoveStatusResponse| it.problem.contains("its source: HashKV at revision 2");
     moving::wait_status(&follower, "the difference", differs)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_recorded_promotion_knows_etcds_last_revision_and_users() {
+    let etcd = start(moving::as_etcd(Options::new(1)), Some("v12-left-etcd"));
+    let options = moving::following(Options::new(1), &etcd.urls());
+    let promoted = start(options, Some("v12-left"));
+    // Users are compared only if the revision is recognised.
+    let differs = |it: &MoveStatusResponse| it.problem.contains("users or roles have changed");
+    moving::wait_status(&promoted, "the difference", differs)
         .await
         .unwrap();
 }

@@ -147,6 +147,14 @@ impl Local {
             .unwrap_or(self.mark().cut_revision)
     }
 
+    /// The last revision that the old etcd is meant to have. A promotion out of a seed has skipped
+    /// revisions before it opened.
+    pub(crate) fn shared_revision(&self) -> i64 {
+        Note::KeptRevision
+            .number(self)
+            .unwrap_or(self.mark().mirrored_revision)
+    }
+
     /// The granted TTL of each lease, by its id.
     pub(crate) fn lease_ttls(&self) -> BTreeMap<i64, i64> {
         let ids = self.lessor.ids().into_iter();
@@ -298,7 +306,8 @@ impl Local {
     /// Whether this cluster has etcd's users and roles. If so, it may go on serving by them.
     pub(crate) async fn has_users_of(&self, etcd: &Connection) -> Result<bool> {
         let asked = Instant::now();
-        let is_same = has_same_auth(self.link()?, etcd, &self.auth).await?;
+        let own = (self.auth.is_enforced(), self.auth.revision());
+        let is_same = has_same_auth(self.link()?, etcd, own).await?;
         if is_same {
             self.note_users_current(asked);
         }

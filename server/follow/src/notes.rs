@@ -37,10 +37,12 @@ pub(crate) enum Note {
     BumpedRevision = 9,
     /// The timeline that the source has begun since it diverged.
     SourceFork = 10,
-    /// The difference that the last preflight check has found between the hashes.
+    /// How the source was last found to differ from this cluster, in words.
     Difference = 11,
     /// A Raft index that etcd had applied.
     EtcdIndex = 12,
+    /// The last revision and the users that came from etcd (`outbound::last_shared`).
+    LastShared = 13,
 }
 
 impl Note {
@@ -58,7 +60,7 @@ impl Note {
             | Self::EtcdIndex => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
-            Self::KeptRevision | Self::Drill | Self::Undeposed => {
+            Self::KeptRevision | Self::Drill | Self::Undeposed | Self::LastShared => {
                 format!("{} ", mark.cuts_count + u64::from(mark.follows()))
             }
             Self::SourceTimeline | Self::SourceFork => format!("{} ", mark.source.instance),

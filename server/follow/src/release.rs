@@ -2,7 +2,6 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase, MoveStatusResponse};
 use quoin_proto::reason::Reason;
 use quoin_state::moving::MoveMark;
@@ -63,7 +62,7 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
                     seen = Some(status);
                 }
                 Err(error) if error.code() == Some(tonic::Code::Unimplemented) => {
-                    is_split = is_unfenced(&other).await;
+                    is_split = matches!(fence::is_raised(&other).await, Ok(false));
                 }
                 _ => {}
             }
@@ -77,13 +76,6 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
         };
         local.set_concern(Concern::Split, is_split.then(text));
     }
-}
-
-async fn is_unfenced(etcd: &Connection) -> bool {
-    let is_fence = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Corrupt;
-    fence::alarms(etcd)
-        .await
-        .is_ok_and(|alarms| !alarms.iter().any(is_fence))
 }
 
 async fn release(session: &Session) -> Result<()> {

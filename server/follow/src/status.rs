@@ -81,20 +81,21 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
             "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix '' \
              --rev={}` there lists them, among ended leases and this cluster's own writes, so \
              check each before you repeat it",
-            mark.mirrored_revision + 1
+            local.shared_revision() + 1
         )
-    } else if mark.problem.is_empty() && Note::Difference.is_set(local) {
-        let difference = Note::Difference.read(local);
-        format!("this copy may differ from its source: {difference}")
     } else {
         mark.problem.clone()
     };
+    let difference = Some(Note::Difference.read(local))
+        .filter(|it| !it.is_empty() && (local.names_source() || !mark.takes_writes()))
+        .map(|it| format!("this copy may differ from its source: {it}"));
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
     let stale = (mark.follows() && *local.users.borrow() == Freshness::Stale).then_some(&stale);
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
         .into_iter()
+        .chain(&difference)
         .chain(&rival)
         .chain(stale)
         .chain(&redial)
@@ -126,7 +127,7 @@ fn next_with_way_back(local: &Local, figures: &Figures) -> String {
 /// Taking etcd out of `--follow` acknowledges them.
 fn stray_revisions(local: &Local, mark: &MoveMark) -> i64 {
     match local.names_source() {
-        true => (mark.stray_revision - mark.mirrored_revision).max(0),
+        true => (mark.stray_revision - local.shared_revision()).max(0),
         false => 0,
     }
 }
@@ -206,6 +207,9 @@ fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static
             "save any writes that only etcd has; then stop etcd, and remove --follow. If these \
              volumes are from before a `quoinctl move back`, save this cluster's snapshot and stop \
              it instead, and run `etcdctl alarm disarm`"
+        }
+        SourceKind::Etcd if has_source && (mark.is_halted || Note::Difference.is_set(local)) => {
+            "save etcd's snapshot, or what only etcd has; then stop etcd, and remove --follow"
         }
         SourceKind::Etcd if has_source && !mark.standbys.is_empty() => {
             "stop etcd, and name the standby in --follow instead, as a switchover needs"

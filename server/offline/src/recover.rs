@@ -65,6 +65,13 @@ impl Plan {
             .is_some_and(crate::state::State::has_had_archive)
     }
 
+    /// Whether a `move back` may have returned the writes to etcd since this state.
+    #[doc(hidden)]
+    pub fn has_rollback_window(&self) -> bool {
+        self.state()
+            .is_some_and(crate::state::State::has_rollback_window)
+    }
+
     /// The same plan with another [`Self::revision_bump`].
     #[must_use]
     pub fn with_revision_bump(mut self, amount: u64) -> Self {

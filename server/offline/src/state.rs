@@ -171,6 +171,10 @@ impl State {
         self.takes_writes() && self.moving.mark().has_had_standby()
     }
 
+    pub(crate) fn has_rollback_window(&self) -> bool {
+        self.moving.mark().has_way_back()
+    }
+
     pub(crate) fn has_had_archive(&self) -> bool {
         self.backend.read().row(Table::Meta, ARCHIVE_ROW).is_some()
     }

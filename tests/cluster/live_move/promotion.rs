@@ -29,8 +29,8 @@ async fn lose_source_at(source: &mut Cluster, standby: &mut Cluster, point: &str
 }
 
 /// The standby is stopped at revision 7, behind a compaction that changes each of its keys.
-async fn behind_a_compaction() -> (Cluster, Cluster, String) {
-    let (source, mut standby) = pair(Options::new(1), 1).await;
+async fn behind_a_compaction(source: Options) -> (Cluster, Cluster, String) {
+    let (source, mut standby) = pair(source, 1).await;
     let lease = grant(&source, 600);
     ctl(&source, &format!("put lock held --lease={lease}")).unwrap();
     assert_same(&source, &standby).await;
@@ -45,7 +45,7 @@ async fn behind_a_compaction() -> (Cluster, Cluster, String) {
 
 #[tokio::test]
 async fn a_downloaded_snapshot_is_loaded_without_the_source() {
-    let (mut source, mut standby, _) = behind_a_compaction().await;
+    let (mut source, mut standby, _) = behind_a_compaction(Options::new(1)).await;
     let point = "move-before-seed-batch";
     lose_source_at(&mut source, &mut standby, point, "sleep(500)").await;
     force(&standby, Verb::Promote).await;
@@ -55,7 +55,7 @@ async fn a_downloaded_snapshot_is_loaded_without_the_source() {
 
 #[tokio::test]
 async fn the_old_copy_is_promoted_if_the_new_one_is_lost_half_way() {
-    let (mut source, mut standby, lease) = behind_a_compaction().await;
+    let (mut source, mut standby, lease) = behind_a_compaction(Options::new(1)).await;
     let point = "move-before-seed-batch";
     lose_source_at(&mut source, &mut standby, point, "2*off->pause").await;
     standby.kill_all().unwrap();
@@ -76,6 +76,25 @@ async fn the_old_copy_is_promoted_if_the_new_one_is_lost_half_way() {
         );
         restart(&mut standby, &[]).await;
     }
+}
+
+#[tokio::test]
+async fn etcds_later_writes_are_reported_after_the_old_copy_was_promoted() {
+    let (mut etcd, mut quoin, _) = behind_a_compaction(moving::as_etcd(Options::new(1))).await;
+    lose_source_at(
+        &mut etcd,
+        &mut quoin,
+        "move-before-seed-batch",
+        "2*off->pause",
+    )
+    .await;
+    quoin.kill_all().unwrap();
+    quoin.start_all().unwrap();
+    eventually(&quoin, "move status", "quoinctl move promote").await;
+    force(&quoin, Verb::Promote).await;
+    etcd.start_all().unwrap();
+    let counted = moving::wait_status(&quoin, "revisions 8 to 30", |it| it.stray_revisions == 23);
+    assert!(counted.await.unwrap().problem.contains("compare all keys"));
 }
 
 #[tokio::test]

@@ -73,6 +73,95 @@ async fn unequal_hashes_stay_in_the_status_until_they_are_equal() {
 }
 
 #[tokio::test]
+async fn unequal_hashes_are_reported_although_no_snapshot_can_be_stored() {
+    let (_etcd, quoin) = forked(&["put k lost"], &["put k later"]).await;
+    let scratch = quoin.member(0).unwrap().data.join("member/follow");
+    eventually(&quoin, "move status", "seen current").await;
+    let _ = fs::remove_dir(&scratch);
+    fs::write(scratch, "").unwrap();
+    eventually(&quoin, "move rehearse", "may be harmless").await;
+    problem(&quoin, "may differ from its source").await;
+}
+
+#[tokio::test]
+async fn another_deletion_at_the_last_revision_stops_the_following() {
+    let lost = ["put a v", "del a"];
+    let (_etcd, quoin) = forked(&lost, &["put b v", "del b", "put c v"]).await;
+    problem(&quoin, "revision 8 differs").await;
+}
+
+/// After `verb`, etcd loses its last write, and takes the commands `later` unobserved.
+async fn left_and_forked(verb: Verb, later: &[&str]) -> (Cluster, Cluster) {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    put(&etcd, 0, "k", "lost").await;
+    assert_same(&etcd, &quoin).await;
+    if verb == Verb::Promote {
+        etcd.kill_all().unwrap();
+    }
+    force(&quoin, verb).await;
+    quoin.kill_all().unwrap();
+    return_on_copy(&mut etcd);
+    for line in later {
+        ctl(&etcd, line).unwrap();
+    }
+    quoin.start_all().unwrap();
+    (etcd, quoin)
+}
+
+#[tokio::test]
+async fn an_older_etcd_at_the_same_revision_is_reported_until_it_leaves_the_flags() {
+    for verb in [Verb::Cut, Verb::Promote] {
+        let (etcd, mut quoin) = left_and_forked(verb, &["put k later"]).await;
+        problem(&quoin, "compare all keys").await;
+        ctl(&etcd, "put fenced v").unwrap_err();
+        force(&quoin, Verb::Finish).await;
+        let status = moving::status(&quoin, 0).await.unwrap();
+        assert!(status.problem.contains("compare all keys"), "{status:?}");
+        restart(&mut quoin, &["--follow=", "--follow-user="]).await;
+        let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
+        is_well.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_user_that_etcd_has_got_after_a_promotion_is_reported() {
+    let (_etcd, quoin) = left_and_forked(Verb::Promote, &["put k lost", "user add u:word"]).await;
+    problem(&quoin, "users or roles have changed").await;
+}
+
+#[tokio::test]
+async fn an_etcd_from_within_a_closed_rollback_window_is_reported() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut etcd).await;
+    eventually(
+        &quoin,
+        "move cut --yes --force --reverse-replication",
+        "fenced the source",
+    )
+    .await;
+    put(&quoin, 0, "k", "v").await;
+    assert_same(&etcd, &quoin).await;
+    force(&quoin, Verb::Finish).await;
+    return_on_copy(&mut etcd);
+    problem(&quoin, "compare all keys").await;
+}
+
+#[tokio::test]
+async fn a_recovery_from_a_rollback_window_names_etcd() {
+    let (_etcd, mut quoin) = pair(as_etcd(Options::new(1)), 3).await;
+    force(&quoin, Verb::Cut).await;
+    let leader = quoin.wait_leader().await.unwrap();
+    quoin.kill_all().unwrap();
+    let line = format!(
+        "recover --plan {}",
+        quoin.member(leader).unwrap().data.display()
+    );
+    let said = String::from_utf8(command(&line).output().unwrap().stderr).unwrap();
+    assert!(said.contains("would fence it"), "{said}");
+}
+
+#[tokio::test]
 async fn root_saves_the_only_copy_although_the_users_are_stale() {
     let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
     for line in ["user add root:secret", "auth enable"] {

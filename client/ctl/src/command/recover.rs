@@ -56,6 +56,13 @@ fn warn_of_other_copies(plan: &Plan) {
              revision than the plan, restore that instead.",
         );
     }
+    if plan.has_rollback_window() && !plan.verdict().is_complete() {
+        crate::complain(
+            "Warning: this state is from the rollback window of a migration. If `quoinctl move \
+             back` has run since, etcd has the data, and a recovered member would fence it. \
+             Start one only if the clients have not returned to etcd.",
+        );
+    }
     if plan.has_had_standby() {
         crate::complain(
             "Warning: this cluster has had a standby, which may have later writes or be promoted. \

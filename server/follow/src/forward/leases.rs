@@ -14,7 +14,8 @@ use quoin_state::proposal::{ApplyError, ProposalError};
 use tokio::time::{sleep, timeout_at};
 
 use super::{ATTEMPT_TIMEOUT, Access, Forwarder, RETRY_PAUSE, Result};
-use crate::{error::Refusal, question::Question, source::path};
+use crate::source::{Connection, path};
+use crate::{error::Refusal, question::Question};
 
 impl Forwarder {
     /// Renews a lease in etcd, and returns the encoded reply. `None`: this cluster keeps the time.
@@ -107,7 +108,7 @@ impl Forwarder {
 
     /// Keeps a promotion from expiring the keys of `request` early: etcd's watch shows no TTLs. The
     /// keys are here already, so no poll removes their leases. `None` if a TTL stays unknown.
-    pub(super) async fn copy_ttls(&self, request: &Request) -> Option<()> {
+    pub(super) async fn copy_ttls(&self, etcd: &Connection, request: &Request) -> Option<()> {
         let mut leases = BTreeSet::new();
         for key in leased_keys(request) {
             let info = self.local.store.read().key_info(key, 0).ok()?;
@@ -118,12 +119,20 @@ impl Forwarder {
             let request = pb::LeaseTimeToLiveRequest { id, keys: false };
             match self.time_to_live(&request).await {
                 Ok(Some(_)) => Some(()),
-                // A cut has copied every TTL, but a promotion could not.
-                Ok(None) => (!self.local.mark().is_promoted).then_some(()),
-                Err(_) => None,
+                Ok(None) if !self.local.mark().is_promoted => self.copy_fenced_ttl(etcd, id).await,
+                _ => None,
             }
         });
         join_all(copies).await.into_iter().collect()
+    }
+
+    /// A cut asks only for new leases, and a client of etcd may have just used the `id` again.
+    async fn copy_fenced_ttl(&self, etcd: &Connection, id: i64) -> Option<()> {
+        let theirs = etcd.time_to_live(id).await.ok()?.map(|it| it.granted_ttl);
+        match theirs.zip(self.local.lessor.ttl(id)) {
+            Some((theirs, own)) if theirs > own => self.note_grant(id, theirs).await.ok(),
+            _ => Some(()),
+        }
     }
 
     /// Waits until the log has a lease that etcd has granted, or what has become of it since.

@@ -113,7 +113,7 @@ impl Forwarder {
                 Ok(reply) => {
                     let applied = timeout_at(deadline, async {
                         let outcome = self.apply(&mark, known, request, reply).await?;
-                        self.copy_ttls(request).await.map(|()| outcome)
+                        self.copy_ttls(&etcd, request).await.map(|()| outcome)
                     });
                     return applied
                         .await

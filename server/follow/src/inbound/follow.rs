@@ -5,7 +5,6 @@
 
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
-use quoin_proto::etcdserverpb::AlarmType;
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse};
 use quoin_state::moving::SourceId;
 use quoin_store::mvcc::change_set::{Change, Effect};
@@ -148,12 +147,12 @@ async fn repeat_announcement(session: &Session, source: &Connection) -> Infallib
 async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
     let (mark, mut id) = (session.mark(), source.source);
     let revision = if source.is_etcd() {
-        let is_corrupt =
-            |alarm: &quoin_proto::etcdserverpb::AlarmMember| alarm.alarm() == AlarmType::Corrupt;
-        if mark.phase() == MovePhase::None && fence::alarms(source).await?.iter().any(is_corrupt) {
+        // This read barrier also brings the member's alarms up to date.
+        let revision = source.revision().await?;
+        if mark.phase() == MovePhase::None && fence::is_raised(source).await? {
             return Err(Error::Corrupt);
         }
-        source.revision().await?
+        revision
     } else {
         let reply = session.announce(source).await?;
         session.settle(&mark).await?;
@@ -206,16 +205,18 @@ fn check_overlap(session: &Session, revision: i64, changes: &[Change]) -> Result
     let known = changes
         .iter()
         .take_while(|it| it.position.revision == revision);
-    let Some(Effect::Record(theirs)) = known.last().and_then(|it| it.effect.as_ref()) else {
+    let Some(Effect::Record(theirs)) = known.clone().last().and_then(|it| it.effect.as_ref())
+    else {
         return Ok(());
     };
-    match session
-        .store
-        .read()
-        .key_value(record::key_of(theirs), revision)?
-    {
+    let (view, key) = (session.store.read(), record::key_of(theirs));
+    // The revision before may be compacted. One with several records may have put the key itself.
+    let may_have_existed = || {
+        known.clone().count() > 1 || !matches!(view.key_value(key, (revision - 1).max(1)), Ok(None))
+    };
+    match view.key_value(key, revision)? {
         Some(own) if own == theirs => Ok(()),
-        None if record::is_tombstone(theirs) => Ok(()),
+        None if record::is_tombstone(theirs) && may_have_existed() => Ok(()),
         _ => Err(Error::Diverged(format!("revision {revision} differs"))),
     }
 }

@@ -55,7 +55,9 @@ impl LeaseOrder {
             // That poll may have had a newer answer.
             return Err(Error::Superseded);
         }
-        self.copied.lock().insert(id);
+        if !quoin_failpoint::planted!("move-poll-undoes-lease") {
+            self.copied.lock().insert(id);
+        }
         // Also without a difference, because only the commit proves that this session still runs.
         let row = ttl.map_or_else(|| LeaseRow::removal(id), |ttl| LeaseRow::of(id, ttl, 0));
         let rows = Rows {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use quoin_base::blocking;
 use quoin_store::mvcc::change_set::{Change, Effect, Position};
 use quoin_store::mvcc::{Feed, Store, record::Record};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{Error, Result};
 use crate::source::MESSAGE_BYTES_MAX;
@@ -51,6 +52,21 @@ impl Revision {
     pub(super) fn has_effect_of(&self, other: &Self) -> bool {
         let effect = |it: &Record| (it.key(), it.value(), it.lease(), it.is_tombstone());
         (self.records.iter().map(effect)).eq(other.records.iter().map(effect))
+    }
+
+    /// Covers every field but the mod revision. It is stored (docs/formats/move.md).
+    pub(super) fn digest(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        for record in &self.records {
+            for field in [record.key(), record.value()] {
+                hasher.update(&(field.len() as u64).to_be_bytes());
+                hasher.update(&field);
+            }
+            for number in [record.create_revision(), record.version(), record.lease()] {
+                hasher.update(&number.to_be_bytes());
+            }
+        }
+        hasher.digest()
     }
 
     pub(super) fn only_deletes(&self) -> bool {

@@ -12,6 +12,7 @@ use quoin_state::apply::PLACEHOLDER_TTL;
 use quoin_state::moving::{MoveMark, MoveStep};
 use tokio::time::{Instant, timeout};
 
+use super::last_shared::{self, OTHER_HISTORY, OTHER_USERS};
 use super::mirror::{Mirror, OUT_OF_TURN, Progress, settled_at};
 use super::window::{Guarding, Steering};
 use super::{lookout, outlook, renewals::Renewals, strays};
@@ -67,6 +68,14 @@ pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {
     session.commit(closing(session, &problem)).await
 }
 
+/// Notes a `difference`, which outlasts `move finish`, and closes a rollback window for `reason`.
+async fn report(session: &Session, difference: &str, reason: &str) -> Result<()> {
+    if session.mark().has_way_back() {
+        close(session, reason).await?;
+    }
+    Note::Difference.write(session, difference).await
+}
+
 /// The step that ends the rollback window. `problem` is empty if that was planned.
 pub(crate) fn closing(local: &Local, problem: &str) -> MoveStep {
     let notes = [Note::ReverseReplication, Note::RollbackBegun];
@@ -92,6 +101,7 @@ impl Mirror<'_> {
             self.list_leases(&etcd).await?;
         }
         self.check_history(&etcd).await?;
+        self.recognise(&etcd).await?;
         if !self.guarding.may_write() {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
@@ -162,12 +172,13 @@ impl Mirror<'_> {
     }
 
     /// Raises a missing fence, unless the operator allows it to be down.
-    async fn check_fence(&mut self, etcd: &Connection) -> Result<()> {
+    async fn check_fence(&mut self, etcd: &Arc<Connection>) -> Result<()> {
         let Guarding { session, fence, .. } = self.guarding;
         let (standing, others) = fence.sort_alarms(etcd).await?;
         let other = fence::refuse_others(&others).err();
         session.set_concern(Concern::Alarm, other.map(|it| it.to_string()));
         self.is_fenced = !standing.is_empty();
+        self.is_doubted |= !self.is_fenced && !self.recognised.ptr_eq(&Arc::downgrade(etcd));
         match self.guarding.may_write() {
             true => Ok(()),
             false => self.fence(etcd).await,
@@ -199,6 +210,19 @@ impl Mirror<'_> {
         Ok(())
     }
 
+    /// Reports a doubted etcd that differs, although its revision does not show that.
+    async fn recognise(&mut self, etcd: &Arc<Connection>) -> Result<()> {
+        let session = &self.guarding.session;
+        if self.is_doubted && Note::Difference.read(session) != OTHER_HISTORY {
+            let compared = Box::pin(last_shared::difference(session, etcd, self.revision));
+            if let Some(text) = within(COMPARE_TIMEOUT, "etcd's changes", compared).await?? {
+                report(session, text, "etcd was restored, or runs on an old volume").await?;
+            }
+        }
+        (self.is_doubted, self.recognised) = (false, Arc::downgrade(etcd));
+        Ok(())
+    }
+
     /// Accounts for every revision that etcd has, and for its users.
     async fn check_history(&mut self, etcd: &Arc<Connection>) -> Result<()> {
         let session = &self.guarding.session;
@@ -214,13 +238,12 @@ impl Mirror<'_> {
         if theirs > self.revision.max(known_stray) {
             self.note_strays(etcd).await?;
         }
-        if session.mark().has_way_back() {
-            if theirs < self.revision {
-                close(session, &format!("etcd is back at revision {theirs}")).await?;
-            } else if !session.has_users_of(etcd).await? {
-                // Under an alarm, etcd 3.4 and 3.5 let any client change them.
-                close(session, "etcd's users or roles have changed").await?;
-            }
+        if theirs < self.revision {
+            let reason = format!("etcd is back at revision {theirs}");
+            report(session, OTHER_HISTORY, &reason).await?;
+        } else if session.mark().has_way_back() && !session.has_users_of(etcd).await? {
+            // Under an alarm, etcd 3.4 and 3.5 let any client change them.
+            report(session, OTHER_USERS, "etcd's users or roles have changed").await?;
         }
         Ok(())
     }

@@ -17,9 +17,6 @@ const CONCURRENCY: usize = 32;
 /// The leases that a long replay may add, beyond twice those that its last sweep left.
 const SWEEP_SLACK_COUNT: usize = 1000;
 
-/// etcd raises a TTL to one and a half election timeouts, so these seconds allow for one of 5 s.
-const RAISED_TTL_MAX: i64 = 8;
-
 impl Mirror<'_> {
     /// Whether a client has granted the id again, with another TTL than etcd's lease has.
     pub(super) fn has_other_ttl(&self, id: i64) -> bool {
@@ -27,7 +24,8 @@ impl Mirror<'_> {
             .renewals
             .ttl(id)
             .zip(self.guarding.session.lessor.ttl(id));
-        both.is_some_and(|(theirs, own)| theirs < own || theirs > own.max(RAISED_TTL_MAX))
+        let least = *self.renewals.least_ttl.lock();
+        both.is_some_and(|(theirs, own)| theirs < own || theirs > own.max(least))
     }
 
     /// Grants the leases of `batch`. The TTL of one that has ended since is unknown.
@@ -75,7 +73,13 @@ impl Mirror<'_> {
             let reply: Result<pb::LeaseGrantResponse> = etcd.call(path::GRANT, &request).await;
             match reply {
                 Err(error) if error.says("lease already exists") => renewals.insert(id, ttl, None),
-                granted => renewals.insert(id, granted?.ttl, Some(sent)),
+                reply => {
+                    let granted = reply?.ttl;
+                    if granted > ttl {
+                        *renewals.least_ttl.lock() = granted;
+                    }
+                    renewals.insert(id, granted, Some(sent));
+                }
             }
             Ok(())
         };

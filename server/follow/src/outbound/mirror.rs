@@ -1,6 +1,6 @@
 //! Replays this cluster's changes in the old etcd, with the same revisions.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -38,6 +38,10 @@ pub(super) struct Mirror<'a> {
     pub(super) revision: i64,
     /// As of the beginning of this round, and of this round's own calls.
     pub(super) is_fenced: bool,
+    /// A connection to an etcd that has not been replaced by an older one. A restart ends it.
+    pub(super) recognised: Weak<Connection>,
+    /// Another connection has found no fence, so etcd may be from before the cut.
+    pub(super) is_doubted: bool,
     /// `renewals` has the leases that etcd had when this session began.
     pub(super) knows_leases: bool,
     /// The leases that were left after the last sweep.
@@ -78,8 +82,12 @@ impl<'a> Mirror<'a> {
             },
             guarding,
             renewals,
-            revision: guarding.session.mark().mirrored_revision,
+            revision: session.shared_revision(),
             is_fenced: true,
+            recognised: Weak::new(),
+            // An earlier leader may have fenced etcd without comparing it. In a rollback window,
+            // `move back` would take the comparison for a client, and compares all keys itself.
+            is_doubted: !session.mark().has_way_back(),
             knows_leases: false,
             swept_leases_count: 0,
             backlog: Vec::new(),

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod guard;
+pub(crate) mod last_shared;
 mod leases;
 mod lookout;
 mod mirror;

@@ -29,6 +29,8 @@ const NOT_RENEWED: Error =
 /// The leases that etcd has.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
+    /// The TTL to which etcd has raised a shorter one; 0 until it does.
+    pub(super) least_ttl: Mutex<i64>,
     leases: Mutex<BTreeMap<i64, Lease>>,
     /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
     expired: Mutex<Option<i64>>,

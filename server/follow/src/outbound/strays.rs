@@ -14,20 +14,24 @@ use crate::source::{Connection, Spool, path};
 const LISTED_MAX: usize = 20;
 
 /// etcd's revisions, one at a time.
-struct History {
+pub(super) struct History {
     spool: Spool,
     received: VecDeque<Revision>,
 }
 
 impl History {
-    async fn open(session: &Session, etcd: &Arc<Connection>, after: i64) -> Result<Self> {
+    pub(super) async fn open(
+        session: &Session,
+        etcd: &Arc<Connection>,
+        after: i64,
+    ) -> Result<Self> {
         Ok(Self {
             spool: Spool::open(etcd, Some(after), session.link()?.source.spool_bytes).await?,
             received: VecDeque::new(),
         })
     }
 
-    async fn next(&mut self) -> Result<Revision> {
+    pub(super) async fn next(&mut self) -> Result<Revision> {
         loop {
             match self.received.pop_front() {
                 Some(revision) => return Ok(revision),

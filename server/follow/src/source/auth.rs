@@ -3,14 +3,16 @@
 //! Every change raises the auth revision, except enabling. Source: etcd 3.4 to 3.7.
 
 use quoin_proto::etcdserverpb::AuthStatusResponse;
-use quoin_state::auth::AuthStore;
 
 use super::connection::{AUTH_IS_OFF, AUTHENTICATE, Connection};
 use super::{calls::path, census, link::Link};
 use crate::error::{Error, Result};
 
-pub(crate) async fn has_same_auth(link: &Link, etcd: &Connection, own: &AuthStore) -> Result<bool> {
-    let (is_on, revision) = (own.is_enforced(), own.revision());
+pub(crate) async fn has_same_auth(
+    link: &Link,
+    etcd: &Connection,
+    (is_on, revision): (bool, u64),
+) -> Result<bool> {
     if !etcd.version.starts_with("3.4.") {
         let theirs: AuthStatusResponse = etcd.call(path::AUTH_STATUS, &()).await?;
         return Ok((theirs.enabled, theirs.auth_revision.max(1)) == (is_on, revision));

@@ -5,7 +5,7 @@
 //! that is raised late is recognised as abandoned.
 
 use quoin_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, StatusResponse, alarm_request::AlarmAction,
 };
 use quoin_state::moving::MoveMark;
 
@@ -68,6 +68,13 @@ pub(crate) async fn lift(etcd: &Connection, fences: &[AlarmMember]) -> Result<()
         change(etcd, AlarmAction::Deactivate, fence.member_id).await?;
     }
     Ok(())
+}
+
+/// Whether the member has applied an alarm CORRUPT, of whomever. This adds nothing to etcd's log.
+pub(crate) async fn is_raised(etcd: &Connection) -> Result<bool> {
+    let status: StatusResponse = etcd.call(path::STATUS, &()).await?;
+    let name = AlarmType::Corrupt.as_str_name();
+    Ok(status.errors.iter().any(|it| it.contains(name)))
 }
 
 /// All active alarms, read through the source's log.

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quoin_base::error_chain::error_chain;
 use quoin_proto::etcdserverpb::{MoveLeaderRequest, StatusResponse};
 use quoin_proto::quoinapipb::{finding::Kind, move_request};
 use tokio::time::sleep;
@@ -55,7 +56,7 @@ impl Verb {
                 _ => Some(self.leave(&local, member.member_id).await?),
             };
             let (endpoint, reached) = (&member.endpoint, member.revision().await?);
-            let difference = match Box::pin(compare(&local, member, &mut bumps)).await? {
+            let difference = match Box::pin(self.compare(member, &mut bumps)).await? {
                 _ if member.is_etcd() && reached < known => {
                     format!("{endpoint} is at revision {reached}, and etcd has had {known}")
                 }
@@ -89,6 +90,37 @@ impl Verb {
             self.note(Kind::Ok, text);
         }
         Ok(())
+    }
+
+    /// Compares with `member`, and after a difference again if a restore of etcd can explain it.
+    async fn compare(
+        &mut self,
+        member: &Connection,
+        bumps: &mut Vec<i64>,
+    ) -> Result<Option<Hashes>> {
+        let local = self.local.clone();
+        let first = hashes::compare(&local, member, 0, bumps).await?;
+        if !member.is_etcd() || !bumps.is_empty() || first.is_none_or(|it| it.own == it.theirs) {
+            return Ok(first);
+        }
+        let second = async {
+            *bumps = bumps_of(&local, member).await?;
+            match bumps.is_empty() {
+                true => Ok(None),
+                false => hashes::compare(&local, member, 0, bumps).await,
+            }
+        };
+        // The difference stands until something has explained it.
+        let second = second.await.unwrap_or_else(|error| {
+            let text = format!(
+                "if etcd was ever restored with --bump-revision, the next finding may be harmless; \
+                 to find out, correct this and repeat the command: {}",
+                error_chain(&error)
+            );
+            self.note(Kind::Warning, text);
+            None
+        });
+        Ok(second.or(first))
     }
 
     /// Whether `member` may hash. etcd's leader renews no lease meanwhile, so where that could end
@@ -211,23 +243,6 @@ impl Verb {
         members.sort_by_key(|it: &Arc<Connection>| it.is_leader);
         Ok(members)
     }
-}
-
-/// Compares with `member`, and after a difference again if a restore of etcd can explain it.
-async fn compare(
-    local: &Local,
-    member: &Connection,
-    bumps: &mut Vec<i64>,
-) -> Result<Option<Hashes>> {
-    let first = hashes::compare(local, member, 0, bumps).await?;
-    if member.is_etcd() && bumps.is_empty() && first.is_some_and(|it| it.own != it.theirs) {
-        // A verb that fails here has found no difference, and can be repeated.
-        *bumps = bumps_of(local, member).await?;
-        if !bumps.is_empty() {
-            return hashes::compare(local, member, 0, bumps).await;
-        }
-    }
-    Ok(first)
 }
 
 /// Drops the noted difference now that `equal` agrees, unless it was found at another member.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
 use crate::error::{Error, Result, within};
 use crate::inbound::{Following, Polls};
-use crate::outbound::{Pace, renew_before_fence};
+use crate::outbound::{Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
 use crate::{member::TICK, member::step, notes::Note, rival};
@@ -219,13 +219,12 @@ impl Verb {
             let text = format!("etcd may stay fenced until `quoinctl move back`: {error}");
             self.note(Kind::Warning, text);
         }
-        if !following.source.is_etcd() {
-            match self
-                .wait_for("the source", |work| {
-                    matches!(work, Work::Released(_)).then_some(())
-                })
-                .await
-            {
+        if following.source.is_etcd() {
+            // Without the note, the guard compares with the history for as long as that lasts.
+            let _ = last_shared::note(session, revision).await;
+        } else {
+            let released = |work: &Work| matches!(work, Work::Released(_)).then_some(());
+            match self.wait_for("the source", released).await {
                 Ok(()) => self.note(
                     Kind::Ok,
                     "the old source takes no writes, and follows this cluster if it has --follow",

@@ -11,8 +11,9 @@ use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
+use crate::outbound::{closing, last_shared};
 use crate::source::{Prefer, path};
-use crate::{notes::Note, outbound::closing, release, rival};
+use crate::{notes::Note, release, rival};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,6 +63,12 @@ impl Verb {
             })
             .await;
             let differs = local.has_diverged() || Note::Difference.is_set(&local);
+            if let Some(kept) = old_copy::whole_revision(&local)
+                && local.mark().is_of_etcd()
+                && !Note::KeptRevision.is_set(&local)
+            {
+                last_shared::note(&local, kept).await?;
+            }
             if local.phase() == MovePhase::Seeding {
                 old_copy::restore(&local, bump).await?;
             }
@@ -69,10 +76,10 @@ impl Verb {
             release::note_undeposed(&local).await?;
             local.commit(MoveStep::Promote(bump)).await?;
             if differs && local.mark().is_of_etcd() {
-                // The guard looks only at etcd's revisions after this cluster's last.
-                let problem = "etcd had another history, and may have writes that this cluster \
-                               lacks; compare all keys before you stop it and remove --follow";
-                local.commit(closing(&local, problem)).await?;
+                // The guard compares only the last revision that the two seem to share.
+                Note::Difference
+                    .write(&local, last_shared::OTHER_HISTORY)
+                    .await?;
             }
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
