@@ -5,7 +5,7 @@
 //! - Only a cluster that takes writes makes a new revision, and at most one takes them.
 //! - A copied revision equals the original, and a seed ends with exactly the source's keys.
 //! - A cluster opens with all of the other's revisions, leases and users. It halts only for a
-//!   promotion.
+//!   promotion, or because etcd has lost data.
 //! - A promoted cluster has a prefix of the history, and goes on with a history of its own.
 //! - After a cut, etcd is unfenced only at the operator's word, and gets the writes back only if
 //!   equal.
@@ -52,6 +52,8 @@ pub(super) struct Ledger {
     pub(super) is_pair: bool,
     /// The source passes for an etcd.
     pub(super) is_of_etcd: bool,
+    /// etcd has returned on old volumes (`pair/old_volumes`).
+    pub(super) has_etcd_gone_back: bool,
     pub(super) sides: [Side; 2],
     /// etcd's revisions since the latest cut. They can be its own, made while the fence was lifted.
     mirrored: Changes,
@@ -195,7 +197,7 @@ impl Ledger {
     fn check_transition(&mut self, side: usize, old: &Side, store: &Store) -> Result<(), String> {
         use MovePhase::{Cutting, Deposed, Following, Open, Returning, Seeding};
         let mark = self.sides[side].mark.clone();
-        if mark.is_halted {
+        if mark.is_halted && !self.has_etcd_gone_back {
             return Err(format!("the follower has halted: {}", mark.problem));
         }
         if mark.stray_revision > 0 && old.mark.stray_revision == 0 {

@@ -80,11 +80,15 @@ pub(super) struct Eye {
 
 impl Observer for Eye {
     fn resumed(&self, at: Option<LogId>, state: &Seen<'_>, is_snapshot: bool) {
-        self.oracle.resumed(self.member, at, state, is_snapshot);
+        if self.oracle.is_watching() {
+            self.oracle.resumed(self.member, at, state, is_snapshot);
+        }
     }
 
     fn applied(&self, at: LogId, content: &[u8], state: &Seen<'_>) {
-        self.oracle.applied(self.member, at, content, state);
+        if self.oracle.is_watching() {
+            self.oracle.applied(self.member, at, content, state);
+        }
         if let Some(archive) = &self.archive {
             archive.applied(at.index, content, state.store);
         }
@@ -113,6 +117,11 @@ impl Oracle {
 
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock()
+    }
+
+    /// False for an etcd that has returned on old volumes, whose log contradicts what is known.
+    pub(super) fn is_watching(&self) -> bool {
+        self.side != SOURCE || !self.ledger().has_etcd_gone_back
     }
 
     fn history(&self) -> MappedMutexGuard<'_, History> {

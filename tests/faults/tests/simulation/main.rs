@@ -267,7 +267,12 @@ fn a_pair_switches_and_promotes_and_an_opening_before_the_drain_is_seen() {
 fn a_pair_moves_from_etcd_and_back_and_a_stale_read_is_seen() {
     let settings = calm(Situation::MoveFromEtcd);
     assert_occur(
-        &["move-cut-from-etcd", "move-back", "move-lease-id-reused"],
+        &[
+            "move-cut-from-etcd",
+            "move-back",
+            "move-lease-id-reused",
+            "move-etcd-on-old-volumes",
+        ],
         &settings,
     );
     assert_seen(

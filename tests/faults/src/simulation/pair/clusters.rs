@@ -128,7 +128,9 @@ impl Pair {
             if self.has_own_clients[side] {
                 world.clients.run(time, slack);
             }
-            world.inspect(now, &ran[side]);
+            if world.around.oracle.is_watching() {
+                world.inspect(now, &ran[side]);
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 
 mod clusters;
 mod lease_ids;
+mod old_volumes;
 mod operator;
 mod promotion;
 mod run;

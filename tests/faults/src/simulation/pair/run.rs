@@ -47,6 +47,11 @@ impl Pair {
         }
         if self.situation == Situation::Promotion {
             self.end_with_promotion(!settings.is_calm);
+        } else if self.link.is_to_etcd
+            && self.mark(FOLLOWER).follows()
+            && self.record.violation().is_none()
+        {
+            self.end_with_old_volumes();
         }
         self.worlds[SOURCE].outcome(&self.clients)
     }
