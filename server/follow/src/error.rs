@@ -13,6 +13,9 @@ pub(crate) const SPLIT_ADVICE: &str = "decide which side keeps the clients, and 
     If it only follows this cluster's lost members from before a recovery, save its snapshot, and \
     start it again from empty data directories";
 
+/// The leader looks for these words in the other members' reports, so they cannot change.
+pub(crate) const TWO_CLUSTERS: &str = "two clusters with one id";
+
 /// A failure of the leader's work. The operator reads these texts in `quoinctl move status`.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's text describes it")]
@@ -58,6 +61,11 @@ pub enum Error {
     Compacted(i64),
     #[error("the source has another history than this cluster: {0}")]
     Diverged(String),
+    #[error(
+        "{0} in --follow are {TWO_CLUSTERS}, as after --force-new-cluster, and both may \
+         take writes; save a snapshot of each, and stop the one that you give up"
+    )]
+    SplitSource(String),
     #[error("the two sides have no revision at which their hashes can be compared")]
     NotCompared,
     #[error(

@@ -11,7 +11,7 @@ use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::{alarm::describe, replica::Replica};
 use tokio::{sync::watch, time::Instant};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, TWO_CLUSTERS};
 use crate::notes::Note;
 use crate::source::{Connection, Link, Source, Spool, has_same_auth};
 
@@ -35,6 +35,8 @@ pub(crate) struct Local {
     pub(crate) redial_failure: parking_lot::Mutex<Option<String>>,
     /// On the leader: the last such failure that another member has told it, and when.
     pub(crate) peer_redial_failure: parking_lot::Mutex<Option<(String, Instant)>>,
+    /// Set once a write of this member has reached an etcd that the leader does not follow.
+    pub(crate) foreign_write: std::sync::OnceLock<String>,
     /// On the leader: the last call of a promoted standby that has deposed nobody.
     pub(crate) rival: parking_lot::Mutex<Option<crate::rival::Call>>,
     /// The time spent on snapshots since one was last put to use.
@@ -117,6 +119,7 @@ impl Local {
             unconfigured: None.into(),
             redial_failure: None.into(),
             peer_redial_failure: None.into(),
+            foreign_write: std::sync::OnceLock::new(),
             rival: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
@@ -202,7 +205,21 @@ impl Local {
     pub(crate) fn redial_problem(&self) -> Option<String> {
         let told = self.peer_redial_failure.lock().clone();
         let told = told.filter(|(_, at)| at.elapsed() < 3 * TICK);
-        self.redial_failure.lock().clone().or(told.map(|it| it.0))
+        let both = self
+            .own_redial_problem()
+            .into_iter()
+            .chain(told.map(|it| it.0));
+        both.min_by_key(|it| !it.contains(TWO_CLUSTERS))
+    }
+
+    pub(crate) fn own_redial_problem(&self) -> Option<String> {
+        let foreign = self.foreign_write.get().cloned();
+        foreign.or_else(|| self.redial_failure.lock().clone())
+    }
+
+    /// The report of a member that has found the source split.
+    pub(crate) fn split_problem(&self) -> Option<String> {
+        self.redial_problem().filter(|it| it.contains(TWO_CLUSTERS))
     }
 
     pub(crate) fn check_releases(&self) -> Result<()> {

@@ -16,7 +16,7 @@ use quoin_state::replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, Refusal, within};
+use crate::error::{Error, Refusal, TWO_CLUSTERS, within};
 use crate::member::{Freshness, Local, TICK};
 use crate::question::{Answer, Question};
 use crate::source::{Link, Prefer, Source};
@@ -260,7 +260,9 @@ impl Mover {
         if question.member_id != 0 {
             self.compare_access(&question).await;
         }
-        if let Some(text) = question.redial_failure {
+        if let Some(text) = question.redial_failure
+            && (text.contains(TWO_CLUSTERS) || self.local.split_problem().is_none())
+        {
             *self.local.peer_redial_failure.lock() = Some((text, Instant::now()));
         }
         if let Some(standby) = question.standby {
@@ -348,7 +350,7 @@ impl Mover {
                 member_id: local.member_id,
                 has_source: local.link.is_some(),
                 reaches_source: std::mem::take(&mut reaches_source),
-                redial_failure: local.redial_failure.lock().clone(),
+                redial_failure: local.own_redial_problem(),
                 ..Question::default()
             };
             if local.term().is_none()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quoin_base::error_chain::error_chain;
 use tokio::time::{Instant, sleep};
 
+use crate::error::Error;
 use crate::member::{Local, TICK};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -26,10 +27,15 @@ pub(crate) async fn run(local: &Local) {
             true => link.redial(local.needs_source()).await,
             false => Vec::new(),
         };
+        let is_split = |it: &Error| matches!(it, Error::SplitSource(_));
         // The operator is meant to stop a former source. One that refuses still runs, unwatched.
         // So may a silent etcd, whose fence any client can lift.
-        errors
-            .retain(|it| is_needed || it.is_refusal() || mark.is_of_etcd() && it.is_inconclusive());
+        errors.retain(|it| {
+            is_needed
+                || is_split(it)
+                || it.is_refusal()
+                || mark.is_of_etcd() && it.is_inconclusive()
+        });
         let advice = match is_needed {
             true if mark.is_of_etcd() && !local.needs_source() => {
                 "correct that, or name the standby there if it still names a stopped etcd"
@@ -41,8 +47,11 @@ pub(crate) async fn run(local: &Local) {
         let is_unreported = !mark.follows() || current_at > failed_at;
         let lasting = errors
             .first()
-            .filter(|_| is_unreported && failed_at.is_some());
+            .filter(|it| is_split(it) || is_unreported && failed_at.is_some());
         let problem = lasting.map(|error| {
+            if is_split(error) {
+                return error.to_string();
+            }
             format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \
                  election, a switchover or etcd's fence needs, so {advice}: {}",

@@ -11,5 +11,6 @@ mod rivals;
 mod rollback;
 mod snapshots;
 mod split_brain;
+mod split_source;
 mod standby;
 mod support;

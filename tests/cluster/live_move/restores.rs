@@ -131,6 +131,19 @@ async fn a_user_that_etcd_has_got_after_a_promotion_is_reported() {
 }
 
 #[tokio::test]
+async fn a_role_that_the_fenced_etcd_gets_after_the_rollback_window_is_reported() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    force(&quoin, Verb::Finish).await;
+    ctl(&quoin, "role add own").unwrap();
+    force(&quoin, Verb::Finish).await;
+    let status = moving::status(&quoin, 0).await.unwrap();
+    assert!(!status.problem.contains("users or roles"), "{status:?}");
+    ctl(&etcd, "role add stray").unwrap();
+    problem(&quoin, "users or roles have changed").await;
+}
+
+#[tokio::test]
 async fn an_etcd_from_within_a_closed_rollback_window_is_reported() {
     let (mut etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
     copy_volume(&mut etcd).await;

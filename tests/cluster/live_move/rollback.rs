@@ -232,9 +232,14 @@ async fn a_window_that_closes_without_a_fence_is_reported_until_etcd_has_one() {
     problem(&quoin, "has not confirmed its fence").await;
     restart(&mut quoin, &["--follow=", "--follow-user="]).await;
     problem(&quoin, "has not confirmed its fence").await;
+    let standby = super::split_brain::standby_of(&quoin).await;
+    eventually(&standby, "move rehearse", "Obstacle: the source reports").await;
+    drop(standby);
     restart(&mut quoin, &[]).await;
     etcd.start_all().unwrap();
-    let confirmed = moving::wait_status(&quoin, "the fence", |it| !it.problem.contains("fence"));
+    let confirmed = moving::wait_status(&quoin, "the fence", |it| {
+        !it.problem.contains("confirmed its fence")
+    });
     confirmed.await.unwrap();
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
 }

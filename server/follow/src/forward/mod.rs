@@ -4,6 +4,7 @@
 //! etcd. It acknowledges a forwarded write only once its own log has the revision, and never
 //! repeats a write whose outcome is unknown.
 
+mod effect;
 mod leases;
 
 use std::{sync::Arc, time::Duration};
@@ -18,7 +19,7 @@ use quoin_state::moving::{MoveMark, MoveStep};
 use quoin_state::proposal::{Applied, KeysReply, Outcome, ReadError, ReadGate, ReadIndexFn};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::error::{Error, Refusal};
+use crate::error::{Error, Refusal, TWO_CLUSTERS};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
 use crate::{inbound::vet, vigil};
@@ -112,7 +113,7 @@ impl Forwarder {
             {
                 Ok(reply) => {
                     let applied = timeout_at(deadline, async {
-                        let outcome = self.apply(&mark, known, request, reply).await?;
+                        let outcome = self.apply(&etcd, &mark, known, request, reply).await?;
                         self.copy_ttls(&etcd, request).await.map(|()| outcome)
                     });
                     return applied
@@ -210,6 +211,7 @@ impl Forwarder {
     /// Waits until this cluster has the effect of etcd's `reply`. `None` if it may never have it.
     async fn apply(
         &self,
+        etcd: &Connection,
         sent_under: &MoveMark,
         known: i64,
         request: &Request,
@@ -233,6 +235,17 @@ impl Forwarder {
             0 if !mark.is_halted => {}
             1 if revision <= mark.cut_revision => {}
             _ => return None,
+        }
+        if effect::is_missing(&local.store.read(), revision, request, &reply) {
+            let problem = format!(
+                "member {:x} has made revision {revision} at {}, and it differs here, so there \
+                 seem to be {TWO_CLUSTERS}; that member serves no writes until you have stopped \
+                 one of them, and restarted it",
+                local.member_id, etcd.endpoint
+            );
+            tracing::error!(problem, "etcd is split, or has lost history");
+            let _ = local.foreign_write.set(problem);
+            return None;
         }
         let keys = |response| {
             Outcome::Keys(KeysReply {
@@ -268,6 +281,9 @@ impl Forwarder {
 }
 
 async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
+    if local.foreign_write.get().is_some() {
+        return false;
+    }
     let vetted = timeout(ATTEMPT_TIMEOUT, vet(local, etcd)).await;
     vetted
         .inspect_err(|_| etcd.give_up())

@@ -26,7 +26,8 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBLEM_BYTES_MAX: usize = 2000;
 /// Ends the mark's problem from the close of a rollback window until the leader has seen the fence.
 /// The text is stored and matched, so it cannot change (docs/formats/move.md).
-const FENCE_UNCONFIRMED: &str = "etcd has not confirmed its fence, so it may take writes";
+pub(crate) const FENCE_UNCONFIRMED: &str =
+    "etcd has not confirmed its fence, so it may take writes";
 const SEPARATOR: &str = ". Also: ";
 
 /// Runs until dropped.
@@ -102,6 +103,9 @@ impl Mirror<'_> {
         }
         self.check_history(&etcd).await?;
         self.recognise(&etcd).await?;
+        if last_shared::has_other_users(session, &etcd).await? {
+            report(session, OTHER_USERS, "etcd's users or roles have changed").await?;
+        }
         if !self.guarding.may_write() {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
@@ -214,16 +218,21 @@ impl Mirror<'_> {
     async fn recognise(&mut self, etcd: &Arc<Connection>) -> Result<()> {
         let session = &self.guarding.session;
         if self.is_doubted && Note::Difference.read(session) != OTHER_HISTORY {
-            let compared = Box::pin(last_shared::difference(session, etcd, self.revision));
-            if let Some(text) = within(COMPARE_TIMEOUT, "etcd's changes", compared).await?? {
-                report(session, text, "etcd was restored, or runs on an old volume").await?;
+            let compared = Box::pin(last_shared::differs(session, etcd, self.revision));
+            if within(COMPARE_TIMEOUT, "etcd's changes", compared).await?? {
+                report(
+                    session,
+                    OTHER_HISTORY,
+                    "etcd was restored, or runs on an old volume",
+                )
+                .await?;
             }
         }
         (self.is_doubted, self.recognised) = (false, Arc::downgrade(etcd));
         Ok(())
     }
 
-    /// Accounts for every revision that etcd has, and for its users.
+    /// Accounts for every revision that etcd has.
     async fn check_history(&mut self, etcd: &Arc<Connection>) -> Result<()> {
         let session = &self.guarding.session;
         let (theirs, known_stray) = (etcd.revision().await?, session.mark().stray_revision);
@@ -241,9 +250,6 @@ impl Mirror<'_> {
         if theirs < self.revision {
             let reason = format!("etcd is back at revision {theirs}");
             report(session, OTHER_HISTORY, &reason).await?;
-        } else if session.mark().has_way_back() && !session.has_users_of(etcd).await? {
-            // Under an alarm, etcd 3.4 and 3.5 let any client change them.
-            report(session, OTHER_USERS, "etcd's users or roles have changed").await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::source::{Connection, has_same_auth};
 use crate::{member::Local, notes::Note, session::Session};
 
-pub(crate) const OTHER_HISTORY: &str = "etcd seems to have another history, with writes that \
+pub(crate) const OTHER_HISTORY: &str = "etcd seems to have lost history, and may have writes that \
     this cluster lacks; compare all keys before you stop it and remove --follow";
 pub(super) const OTHER_USERS: &str = "etcd's users or roles have changed since this cluster copied them; \
     compare them before you stop it and remove --follow";
@@ -29,14 +29,13 @@ pub(crate) async fn note(local: &Local, revision: i64) -> Result<()> {
     Note::LastShared.write(local, &text).await
 }
 
-/// What the operator must know of an `etcd` that is taken to have this history up to `shared`.
-pub(super) async fn difference(
+/// Whether `etcd`, which is taken to have this history up to `shared`, differs in that revision.
+pub(super) async fn differs(
     session: &Session,
     etcd: &Arc<Connection>,
     shared: i64,
-) -> Result<Option<&'static str>> {
-    let noted = read_note(session);
-    let own = match noted {
+) -> Result<bool> {
+    let own = match read_note(session) {
         Some([revision, digest @ (1..), ..]) if revision == shared.unsigned_abs() => Some(digest),
         _ => own_digest(session, shared).await?,
     };
@@ -46,18 +45,22 @@ pub(super) async fn difference(
         && etcd.compact_revision_above(shared - 1).await?.is_none()
     {
         let mut history = History::open(session, etcd, shared - 1).await?;
-        if history.next().await?.digest() != own {
-            return Ok(Some(OTHER_HISTORY));
-        }
+        return Ok(history.next().await?.digest() != own);
     }
-    // In a rollback window, each round compares the users.
-    match noted.filter(|_| !session.mark().has_way_back()) {
-        Some([.., is_on, users]) => {
-            let is_same = has_same_auth(session.link()?, etcd, (is_on == 1, users)).await?;
-            Ok((!is_same).then_some(OTHER_USERS))
+    Ok(false)
+}
+
+/// Whether etcd's users or roles have changed, which its fence does not prevent.
+pub(super) async fn has_other_users(local: &Local, etcd: &Connection) -> Result<bool> {
+    let is_same = match read_note(local) {
+        // This cluster's own cannot change meanwhile.
+        _ if local.mark().has_way_back() => local.has_users_of(etcd).await?,
+        Some([.., is_on, users]) if !Note::Difference.is_set(local) => {
+            has_same_auth(local.link()?, etcd, (is_on == 1, users)).await?
         }
-        None => Ok(None),
-    }
+        _ => true,
+    };
+    Ok(!is_same)
 }
 
 fn read_note(local: &Local) -> Option<[u64; 4]> {

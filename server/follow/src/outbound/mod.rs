@@ -12,7 +12,7 @@ mod strays;
 mod transaction;
 mod window;
 
-pub(crate) use guard::{closing, is_fence_unconfirmed, run};
+pub(crate) use guard::{FENCE_UNCONFIRMED, closing, is_fence_unconfirmed, run};
 pub(crate) use outlook::Pace;
 pub(crate) use renewals::{RENEWALS_IN_FLIGHT, renew_before_fence};
 pub(crate) use window::{Guarding, Steering};

@@ -67,7 +67,7 @@ impl Connection {
         }
     }
 
-    async fn read_at(&self, revision: i64) -> Result<i64> {
+    pub(super) async fn read_at(&self, revision: i64) -> Result<i64> {
         let request = pb::RangeRequest {
             key: ZERO,
             revision,

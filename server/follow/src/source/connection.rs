@@ -45,7 +45,7 @@ pub(crate) struct Connection {
     /// This and the next three are what the member reported when the connection was opened.
     pub(crate) source: SourceId,
     pub(crate) member_id: u64,
-    pub(crate) is_leader: bool,
+    pub(super) leader_id: u64,
     /// Of the API.
     pub(crate) version: String,
     /// Set once the etcd behind it has shown no sign of a restore, which would end the connection.
@@ -98,7 +98,7 @@ impl Connection {
             position,
             source: SourceId::default(),
             member_id: 0,
-            is_leader: false,
+            leader_id: 0,
             version: String::new(),
             vetted: tokio::sync::OnceCell::new(),
             wire,
@@ -107,6 +107,10 @@ impl Connection {
             is_broken: false.into(),
             denial: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader_id == self.member_id
     }
 
     /// Whether new calls should go to another member.

@@ -14,14 +14,19 @@ use quoin_state::moving::Moving;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{Account, Connection};
-use super::{calls::path, wire::Dial};
+use super::{calls::path, split, wire::Dial};
 use crate::error::{Error, Result};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How much longer than the first member the preferred one may take to answer.
+/// How much longer than the first member the others may take to answer.
 const PREFERENCE_TIMEOUT: Duration = Duration::from_millis(100);
 /// For this long after no member has answered, calls fail without dialling.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// A proof of a split outlasts a redial that meets an election in one half.
+const SPLIT_MEMORY: Duration = Duration::from_secs(8);
+/// An election holds up the reads that would prove a split.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause between two reads that show a member of etcd to be serving.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -84,6 +89,8 @@ pub(crate) struct Link {
     greeted_revision: AtomicI64,
     /// The cluster that has answered the last greeting; else 0.
     greeted_cluster_id: AtomicU64,
+    /// Two endpoints that were last proven to be two clusters, and when.
+    split: parking_lot::Mutex<Option<(String, Instant)>>,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +114,7 @@ impl Link {
             avoided_id: 0.into(),
             greeted_revision: 0.into(),
             greeted_cluster_id: 0.into(),
+            split: None.into(),
         }
     }
 
@@ -140,7 +148,7 @@ impl Link {
         let avoided_id = self.avoided_id();
         match &*shared {
             Shared::Open(open, before)
-                if *before != avoided_id && (open.member_id == avoided_id || !open.is_leader) =>
+                if *before != avoided_id && (open.member_id == avoided_id || !open.is_leader()) =>
             {
                 open.give_up();
             }
@@ -156,16 +164,52 @@ impl Link {
         *shared = match &opened {
             Ok(connection) => Shared::Open(Arc::clone(connection), avoided_id),
             Err(Error::Unreachable(reason)) => Shared::Failed(Instant::now(), reason.clone()),
+            Err(split @ Error::SplitSource(_)) => Shared::Failed(Instant::now(), split.to_string()),
             Err(_) => Shared::None,
         };
         opened
     }
 
-    /// Dials all endpoints at once, so that a silent one costs no time.
+    /// Refuses a split source while this cluster follows, so that all its connections lead to one
+    /// half. After a cut, either half is worth fencing.
     pub(crate) async fn connect(&self, prefer: Prefer) -> Result<Arc<Connection>> {
+        let mark = self.moving.mark();
+        if !mark.follows() && mark.source.cluster_id != 0 {
+            return self.connect_to_any_half(prefer).await;
+        }
+        let mut members = self.gather(prefer, PREFERENCE_TIMEOUT).await?;
+        let checked = timeout(SPLIT_TIMEOUT, self.check_split(&members)).await;
+        checked.unwrap_or_else(|_| self.refuse_split())?;
+        Ok(Arc::new(members.swap_remove(0)))
+    }
+
+    pub(crate) async fn connect_to_any_half(&self, prefer: Prefer) -> Result<Arc<Connection>> {
+        let mut members = self.gather(prefer, Duration::ZERO).await?;
+        Ok(Arc::new(members.swap_remove(0)))
+    }
+
+    /// Fails if `members` are two clusters, or if the source was a moment ago.
+    pub(crate) async fn check_split(&self, members: &[Connection]) -> Result<()> {
+        if let Some(endpoints) = split::find(members).await {
+            *self.split.lock() = Some((endpoints, Instant::now()));
+        }
+        self.refuse_split()
+    }
+
+    pub(crate) fn refuse_split(&self) -> Result<()> {
+        match &*self.split.lock() {
+            Some((endpoints, at)) if at.elapsed() < SPLIT_MEMORY => {
+                Err(Error::SplitSource(endpoints.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// At least one member, the best first. Dials all at once, and waits `least` for a silent one.
+    async fn gather(&self, prefer: Prefer, least: Duration) -> Result<Vec<Connection>> {
         let (mut dials, mut failures) = (self.dial_all(), BTreeMap::new());
         let (began, mut advice) = (Instant::now(), "");
-        let mut chosen = loop {
+        let first = loop {
             match timeout(PROBE_PATIENCE, dials.next()).await {
                 Ok(Some((_, Ok(connection)))) => break connection,
                 Ok(Some((position, Err(error)))) => {
@@ -193,19 +237,19 @@ impl Link {
         *self.unreachable_since.lock() = None;
         let (answered, avoided_id) = (Instant::now(), self.avoided_id());
         // How long a better member is worth waiting for.
-        let patience = |it: &Connection| match it.is_leader == (prefer == Prefer::Leader) {
+        let patience = |it: &Connection| match it.is_leader() == (prefer == Prefer::Leader) {
             _ if it.member_id == avoided_id => PROBE_PATIENCE,
             false => PREFERENCE_TIMEOUT,
             true => Duration::ZERO,
         };
-        while !patience(&chosen).is_zero()
-            && let Ok(Some((_, next))) =
-                timeout_at(answered + patience(&chosen), dials.next()).await
+        let mut members = vec![first];
+        while let Ok(Some((_, next))) =
+            timeout_at(answered + patience(&members[0]).max(least), dials.next()).await
         {
-            let better = next.ok().filter(|it| patience(it) < patience(&chosen));
-            chosen = better.unwrap_or(chosen);
+            members.extend(next);
+            members.sort_by_key(patience);
         }
-        Ok(Arc::new(chosen))
+        Ok(members)
     }
 
     /// For how long no member of the source has answered this one.
@@ -231,7 +275,7 @@ impl Link {
             let another_answers = async {
                 loop {
                     sleep(PROBE_PATIENCE).await;
-                    let other = self.connect(Prefer::Leader).await;
+                    let other = self.connect_to_any_half(Prefer::Leader).await;
                     if other.is_ok_and(|it| it.member_id != used.member_id) {
                         break;
                     }
@@ -275,7 +319,7 @@ impl Link {
             .await
     }
 
-    /// The failures of new connections to the members, if most fail. A minority may just be down.
+    /// The failures of new connections to the members, if most fail, or a split among them.
     /// Unless `needs_source`, any other cluster will do: a rebuilt standby has a new id.
     pub(crate) async fn redial(&self, needs_source: bool) -> Vec<Error> {
         let redial = async |position| {
@@ -284,16 +328,24 @@ impl Link {
                 false => self.greet(position).await?.0,
             };
             if connection.is_etcd() {
-                return Ok(());
+                return Ok(connection);
             }
             match connection.check_login().await {
                 Err(error @ Error::Denied { .. }) => Err(error),
-                _ => Ok(()),
+                _ => Ok(connection),
             }
         };
         let count = self.source.endpoints.len();
-        let dialled = join_all((0..count).map(redial)).await;
-        let errors = Vec::from_iter(dialled.into_iter().filter_map(Result::err));
+        let (mut members, mut errors) = (Vec::new(), Vec::new());
+        for dialled in join_all((0..count).map(redial)).await {
+            match dialled {
+                Ok(member) => members.push(member),
+                Err(error) => errors.push(error),
+            }
+        }
+        if let Err(split) = self.check_split(&members).await {
+            return vec![split];
+        }
         if errors.len() > count / 2 {
             errors
         } else {
@@ -360,7 +412,7 @@ impl Link {
         (self.greeted_cluster_id).store(header.cluster_id, Ordering::Relaxed);
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);
-        connection.is_leader = status.leader == header.member_id;
+        connection.leader_id = status.leader;
         connection.version = status.version;
         if header.cluster_id == self.own_cluster_id {
             return Err(Error::OwnCluster(connection.endpoint));

@@ -8,6 +8,7 @@ mod wire;
 mod auth;
 pub(crate) mod census;
 pub(crate) mod fence;
+mod split;
 mod spool;
 
 pub(crate) use auth::{has_same_auth, is_auth_on};

@@ -24,6 +24,9 @@ const CENSUS_PAUSE: Duration = Duration::from_millis(250);
 impl Verb {
     pub(super) async fn check_alarms(&mut self, source: &Connection) -> Result<()> {
         let local = self.local.clone();
+        if let Some(split) = local.split_problem() {
+            self.note(Kind::Failure, split);
+        }
         let own_fence = Fence::of(&local.mark());
         for alarm in fence::alarms(source)
             .await?

@@ -221,10 +221,11 @@ impl Verb {
     async fn members_to_hash(&mut self) -> Result<Vec<Arc<Connection>>> {
         let local = self.local.clone();
         let link = local.link()?;
+        let (mut dialled, mut members) = (link.connect_all().await, Vec::new());
+        link.check_split(&dialled).await?;
         if !local.mark().is_of_etcd() {
             return Ok(vec![link.connect(Prefer::Follower).await?]);
         }
-        let (mut dialled, mut members) = (link.connect_all().await, Vec::new());
         for member in link.shared().await?.members().await? {
             let name = name_of(&member);
             match dialled.iter().position(|it| it.member_id == member.id) {
@@ -240,7 +241,7 @@ impl Verb {
             }
         }
         // The followers show how long the leader will take.
-        members.sort_by_key(|it: &Arc<Connection>| it.is_leader);
+        members.sort_by_key(|it: &Arc<Connection>| it.is_leader());
         Ok(members)
     }
 }

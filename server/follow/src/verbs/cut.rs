@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
 use crate::error::{Error, Result, within};
 use crate::inbound::{Following, Polls};
-use crate::outbound::{Pace, last_shared, renew_before_fence};
+use crate::outbound::{FENCE_UNCONFIRMED, Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
 use crate::{member::TICK, member::step, notes::Note, rival};
@@ -112,10 +112,12 @@ impl Verb {
     }
 
     fn check_primary(&mut self, status: &MoveStatusResponse) {
-        // As a standby, the source would no longer look for its own former primary.
+        // As a standby, the source would no longer look for its own former primary or etcd.
         let has_third = ![0, self.local.cluster_id].contains(&status.source_cluster_id);
         if !status.problem.is_empty() {
-            let kind = match has_third && status.source_kind() == SourceKind::Quoin {
+            let is_forgotten = has_third && status.source_kind() == SourceKind::Quoin
+                || status.problem.contains(FENCE_UNCONFIRMED);
+            let kind = match is_forgotten {
                 true => Kind::Obstacle,
                 false => Kind::Warning,
             };

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
 use crate::outbound::{closing, last_shared};
-use crate::source::{Prefer, path};
+use crate::source::{Link, Prefer, path};
 use crate::{notes::Note, release, rival};
 
 /// A lost source must not delay the failover for longer.
@@ -24,9 +24,11 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Verb {
     pub(super) async fn promote(&mut self) -> Result<()> {
         let local = self.local.clone();
+        // A promotion would fence or depose only one half.
+        local.link.iter().try_for_each(Link::refuse_split)?;
         if local.is_following_well()
             && let Ok(link) = local.link()
-            && let Ok(source) = link.connect(Prefer::Leader).await
+            && let Ok(source) = link.connect_to_any_half(Prefer::Leader).await
             && source.revision().await.is_ok()
         {
             self.note(
@@ -303,6 +305,13 @@ impl Verb {
         )
         .await
         .is_ok();
+        if let Some(split) = self.local.split_problem() {
+            self.note(
+                Kind::Warning,
+                format!("the way back is closed, but {split}"),
+            );
+            return Ok(());
+        }
         match confirmed {
             true => self.note(Kind::Ok, "the way back is closed, and etcd is fenced"),
             false => self.note(

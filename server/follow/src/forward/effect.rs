@@ -1,0 +1,98 @@
+//! Checks that this cluster's revision is the one that a forwarded write has made.
+//!
+//! The number alone does not show that: this member and its leader may each reach another half of
+//! a split etcd, and neither may see both.
+
+use bytes::Bytes;
+use prost::Message;
+use quoin_base::key_range::KeyRange;
+use quoin_proto::etcdserverpb::{self as pb, request_op, response_op};
+use quoin_proto::quoinpb::command::Request;
+use quoin_store::mvcc::{RangeQuery, ReadTransaction, record::Record};
+
+enum Change<'a> {
+    Put(&'a pb::PutRequest),
+    Deletion(KeyRange),
+}
+
+/// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not.
+pub(super) fn is_missing(
+    view: &ReadTransaction,
+    revision: i64,
+    request: &Request,
+    reply: &Bytes,
+) -> bool {
+    let changes = match request {
+        Request::Put(put) => vec![Change::Put(put)],
+        Request::DeleteRange(it) => {
+            of_delete(it, &Message::decode(reply.clone()).unwrap_or_default())
+        }
+        Request::Txn(it) => of_txn(it, &Message::decode(reply.clone()).unwrap_or_default()),
+        _ => Vec::new(),
+    };
+    changes.iter().enumerate().any(|(at, change)| {
+        change.is_missing(view, revision) && !changes[at + 1..].iter().any(|it| it.undoes(change))
+    })
+}
+
+impl Change<'_> {
+    fn is_missing(&self, view: &ReadTransaction, revision: i64) -> bool {
+        match self {
+            Self::Put(put) => view.key_value(&put.key, revision).is_ok_and(|found| {
+                let record = found.and_then(|it| Record::decode(it).ok());
+                !record.is_some_and(|it| is_made_by(&it, put, revision))
+            }),
+            Self::Deletion(range) => {
+                let query = RangeQuery {
+                    revision,
+                    count_only: true,
+                    ..RangeQuery::new(range.clone())
+                };
+                view.range(&query).is_ok_and(|found| found.count > 0)
+            }
+        }
+    }
+
+    /// etcd's check for duplicate keys lets some such pairs into one transaction.
+    fn undoes(&self, earlier: &Self) -> bool {
+        match (self, earlier) {
+            (Self::Put(one), Self::Put(other)) => one.key == other.key,
+            (Self::Put(put), Self::Deletion(range)) | (Self::Deletion(range), Self::Put(put)) => {
+                range.contains(&put.key)
+            }
+            (Self::Deletion(_), Self::Deletion(_)) => false,
+        }
+    }
+}
+
+fn is_made_by(record: &Record, put: &pb::PutRequest, revision: i64) -> bool {
+    record.mod_revision() == revision
+        && (put.ignore_value || record.value() == put.value)
+        && (put.ignore_lease || record.lease() == put.lease)
+}
+
+fn of_txn<'a>(txn: &'a pb::TxnRequest, reply: &pb::TxnResponse) -> Vec<Change<'a>> {
+    use {request_op::Request as Asked, response_op::Response as Done};
+    let branch = if reply.succeeded {
+        &txn.success
+    } else {
+        &txn.failure
+    };
+    let operations = branch.iter().zip(&reply.responses);
+    let operations =
+        operations.filter_map(|(it, done)| it.request.as_ref().zip(done.response.as_ref()));
+    Vec::from_iter(operations.flat_map(|operation| match operation {
+        (Asked::RequestPut(put), _) => vec![Change::Put(put)],
+        (Asked::RequestDeleteRange(it), Done::ResponseDeleteRange(done)) => of_delete(it, done),
+        (Asked::RequestTxn(nested), Done::ResponseTxn(done)) => of_txn(nested, done),
+        _ => Vec::new(),
+    }))
+}
+
+fn of_delete(
+    request: &pb::DeleteRangeRequest,
+    reply: &pb::DeleteRangeResponse,
+) -> Vec<Change<'static>> {
+    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+    Vec::from_iter((reply.deleted > 0).then_some(Change::Deletion(range)))
+}

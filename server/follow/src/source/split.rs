@@ -1,0 +1,44 @@
+//! Notices that the endpoints in `--follow` are two clusters with one cluster id.
+//!
+//! That happens when one member is started with `--force-new-cluster` and the others return. Both
+//! halves then make the same revision numbers, and a fence stops only one of them.
+
+use quoin_proto::etcdserverpb::StatusResponse;
+
+use super::{calls::path, connection::Connection};
+use crate::error::Result;
+
+/// Names two `members` that are proven to be apart. Makes no call if all have named one leader.
+pub(super) async fn find(members: &[Connection]) -> Option<String> {
+    let mut led = Vec::from_iter(members.iter().filter(|it| it.leader_id != 0));
+    led.sort_by_key(|it| it.position);
+    for (at, one) in led.iter().enumerate() {
+        for other in &led[at + 1..] {
+            if one.source.cluster_id == other.source.cluster_id
+                && one.leader_id != other.leader_id
+                && matches!(Box::pin(are_apart(one, other)).await, Ok(true))
+            {
+                return Some(format!("{} and {}", one.endpoint, other.endpoint));
+            }
+        }
+    }
+    None
+}
+
+/// In one cluster, no other leader has a quorum between two moments at which the same one has it.
+async fn are_apart(one: &Connection, other: &Connection) -> Result<bool> {
+    let before = confirmed_leader(one).await?;
+    let (between, _) = confirmed_leader(other).await?;
+    let differs = before.0 != 0 && between != 0 && between != before.0;
+    Ok(differs && confirmed_leader(one).await? == before)
+}
+
+/// The leader and the term that `member` knows after a read barrier.
+async fn confirmed_leader(member: &Connection) -> Result<(u64, u64)> {
+    // A Quoin that takes no writes refuses linearizable reads, but answers this after the barrier.
+    if member.is_etcd() || member.call::<()>(path::ANCESTRY, &()).await.is_err() {
+        member.read_at(0).await?;
+    }
+    let status: StatusResponse = member.call(path::STATUS, &()).await?;
+    Ok((status.leader, status.raft_term))
+}

@@ -1,0 +1,76 @@
+//! One member of the source is forced into a cluster of its own, while the others go on.
+
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{self, as_etcd};
+
+use super::support::{assert_same, ctl, eventually, follow, force, pair, problem};
+use crate::support::{CALM, put, put_request};
+
+const REPORT: &str = "are two clusters with one id";
+
+async fn force_first_member(source: &mut Cluster) {
+    // Out of the others' reach, because Quoin's members would notice the split themselves.
+    let flags = [
+        "--force-new-cluster",
+        "--listen-peer-urls=http://127.0.0.1:0",
+    ];
+    source.kill_all().unwrap();
+    source.set_flags(0, &flags).unwrap();
+    source.start_member(0).unwrap();
+    source.wait_member_ready(0).await.unwrap();
+    source.set_flags(0, &flags[1..]).unwrap();
+    for other in [1, 2] {
+        source.start_member(other).unwrap();
+    }
+    source.wait_member_ready(1).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_split_source_is_reported_and_not_cut_over_until_one_half_stops() {
+    for options in [as_etcd(Options::new(3)), Options::new(3)] {
+        let (mut source, mut follower) = pair(options, 1).await;
+        // It must not begin to follow the half that is given up below.
+        follower.kill_all().unwrap();
+        force_first_member(&mut source).await;
+        source.kill(0).unwrap();
+        follower.start_all().unwrap();
+        eventually(&follower, "move status", "seen current").await;
+        source.start_member(0).unwrap();
+        problem(&follower, REPORT).await;
+        ctl(&follower, "move cut --yes --force").unwrap_err();
+        source.kill(0).unwrap();
+        let is_well = moving::wait_status(&follower, "no problem", |it| it.problem.is_empty());
+        is_well.await.unwrap();
+        force(&follower, Verb::Cut).await;
+        source.start_member(0).unwrap();
+        problem(&follower, REPORT).await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_to_the_half_that_the_leader_does_not_follow_is_not_acknowledged() {
+    let mut etcd = Cluster::start(as_etcd(Options::new(3))).await.unwrap();
+    put(&etcd, 0, "old", "1").await;
+    let (options, urls) = (Options::new(3).flags(CALM), etcd.urls());
+    let mut quoin = moving::start_follower(options, &urls[1..]).await.unwrap();
+    assert_same(&etcd, &quoin).await;
+    let member = (quoin.wait_leader().await.unwrap() + 1) % 3;
+    quoin.terminate(member).await.unwrap();
+    force_first_member(&mut etcd).await;
+    // These take its Raft index beyond the other half's.
+    for _ in 0..30 {
+        ctl(&etcd, "lease grant 900").unwrap();
+    }
+    quoin.set_flags(member, &[&follow(&etcd)]).unwrap();
+    quoin.start_member(member).unwrap();
+    quoin.wait_member_ready(member).await.unwrap();
+    let mut kv = quoin.kv(member).unwrap();
+    let astray = tokio::spawn(async move { kv.put(put_request("lock", "astray")).await });
+    eventually(&etcd, "get lock", "astray").await;
+    put(&etcd, 1, "lock", "followed").await;
+    astray.await.unwrap().unwrap_err();
+    problem(&quoin, "differs here").await;
+    let refused = ctl(&quoin, "move cut --yes --force").unwrap_err();
+    assert!(refused.contains("differs here"), "{refused}");
+}
