@@ -13,6 +13,9 @@ pub(crate) const SPLIT_ADVICE: &str = "decide which side keeps the clients, and 
     If it only follows this cluster's lost members from before a recovery, save its snapshot, and \
     start it again from empty data directories";
 
+pub(crate) const STRANGER_ADVICE: &str = "if it was recovered or restored from the source, it may \
+    have later writes, so stop one of the two; otherwise correct --follow";
+
 /// The leader looks for these words in the other members' reports, so they cannot change.
 pub(crate) const TWO_CLUSTERS: &str = "two clusters with one id";
 

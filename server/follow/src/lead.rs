@@ -101,7 +101,11 @@ async fn run_session(
             () = duty_ends(local, Duty::None) => {}
             never = watching, if local.link.is_some() => match never {},
         }
-        local.figures.send_modify(|it| it.concerns.clear());
+        local.figures.send_modify(|it| {
+            it.concerns.clear();
+            // A primary that becomes a standby would count its lag from its own last cut.
+            it.current_at = None;
+        });
     }
     let session = Session::attach(local, term).await?;
     let (duty, _ends) = (duty(local), session.ended.drop_guard_ref());

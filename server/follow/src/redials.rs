@@ -8,7 +8,7 @@ use std::time::Duration;
 use quoin_base::error_chain::error_chain;
 use tokio::time::{Instant, sleep};
 
-use crate::error::Error;
+use crate::error::{Error, STRANGER_ADVICE};
 use crate::member::{Local, TICK};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -19,6 +19,10 @@ const RETRY_PAUSE: Duration = TICK.saturating_mul(3);
 pub(crate) async fn run(local: &Local) {
     let Some(link) = &local.link else { return };
     let mut failed_at: Option<Instant> = None;
+    if local.mark().is_of_etcd() && local.mark().awaits_switchover() {
+        // This member reports etcd's problems until a standby has answered in its place.
+        link.is_answered().await;
+    }
     loop {
         sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
@@ -48,16 +52,15 @@ pub(crate) async fn run(local: &Local) {
         let lasting = errors
             .first()
             .filter(|it| is_split(it) || is_unreported && failed_at.is_some());
-        let problem = lasting.map(|error| {
-            if is_split(error) {
-                return error.to_string();
-            }
-            format!(
+        let problem = lasting.map(|error| match error {
+            Error::SplitSource(_) => error.to_string(),
+            Error::OtherCluster { .. } => format!("{error}; {STRANGER_ADVICE}"),
+            _ => format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \
                  election, a switchover or etcd's fence needs, so {advice}: {}",
                 local.member_id,
                 error_chain(error)
-            )
+            ),
         });
         let mut reported = local.redial_failure.lock();
         if let (None, Some(problem)) = (&*reported, &problem) {

@@ -4,7 +4,7 @@ use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
 
-use super::support::{assert_same, ctl, eventually, follow, force, pair, problem};
+use super::support::{assert_same, ctl, eventually, follow, force, pair, problem, restart};
 use crate::support::{CALM, put, put_request};
 
 const REPORT: &str = "are two clusters with one id";
@@ -73,4 +73,57 @@ async fn a_write_to_the_half_that_the_leader_does_not_follow_is_not_acknowledged
     problem(&quoin, "differs here").await;
     let refused = ctl(&quoin, "move cut --yes --force").unwrap_err();
     assert!(refused.contains("differs here"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_failover_is_not_complete_while_the_old_primary_is_split() {
+    let (mut source, mut standby) = pair(Options::new(3), 1).await;
+    source.kill_all().unwrap();
+    force(&standby, Verb::Promote).await;
+    standby.kill_all().unwrap();
+    force_first_member(&mut source).await;
+    standby.start_all().unwrap();
+    problem(&standby, REPORT).await;
+    let refused = ctl(&standby, "move finish --yes").unwrap_err();
+    assert!(refused.contains(REPORT), "{refused}");
+}
+
+#[tokio::test]
+async fn a_lone_member_with_older_data_does_not_end_the_migration() {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(3)), 1).await;
+    quoin.kill_all().unwrap();
+    force_first_member(&mut etcd).await;
+    etcd.kill(0).unwrap();
+    quoin.start_all().unwrap();
+    eventually(&quoin, "put k before", "OK").await;
+    quoin.kill_all().unwrap();
+    etcd.start_member(0).unwrap();
+    etcd.wait_member_ready(0).await.unwrap();
+    // The leader meets the lone member first, as while the others hold an election.
+    for other in [1, 2] {
+        etcd.process(other).unwrap().pause().unwrap();
+    }
+    quoin.start_all().unwrap();
+    let asked = quoin
+        .process(0)
+        .unwrap()
+        .wait_output("asking its other members", moving::DEADLINE);
+    asked.await.unwrap();
+    for other in [1, 2] {
+        etcd.process(other).unwrap().resume().unwrap();
+    }
+    problem(&quoin, REPORT).await;
+    etcd.kill(0).unwrap();
+    eventually(&quoin, "put k after", "OK").await;
+}
+
+#[tokio::test]
+async fn another_cluster_beside_the_source_is_reported() {
+    let (source, mut standby) = pair(Options::new(1), 1).await;
+    let recovered = Cluster::start(Options::new(1)).await.unwrap();
+    let both = format!("{},{}", follow(&source), recovered.url(0));
+    restart(&mut standby, &[&both]).await;
+    problem(&standby, "may have later writes").await;
+    let refused = ctl(&standby, "move cut --yes").unwrap_err();
+    assert!(refused.contains("belongs to another cluster"), "{refused}");
 }

@@ -72,7 +72,7 @@ pub(crate) async fn run(
     }
     let is_proven = !source.is_etcd() && Box::pin(ancestry::check(session, &source)).await?;
     if source.is_etcd() {
-        Box::pin(restored_etcd::check_index(session, &source)).await?;
+        Box::pin(restored_etcd::check(session, &source)).await?;
     }
     if session.wasted_downloads.lock().is_zero() {
         session.report(None);
@@ -160,7 +160,7 @@ async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
         reply.revision
     };
     session.note_source_revision(revision);
-    match revision < session.revision() && !mark.is_halted {
+    match revision < session.revision() && !mark.is_halted && !source.is_etcd() {
         true => Err(Error::Diverged(format!(
             "it had gone back to revision {revision}"
         ))),

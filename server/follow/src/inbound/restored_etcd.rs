@@ -6,13 +6,16 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_proto::etcdserverpb::StatusResponse;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{old_copy, snapshot::Snapshot};
 use crate::error::{Error, Result};
 use crate::member::{Local, TICK};
 use crate::notes::Note;
 use crate::source::{Connection, path};
+
+/// Enough for the other members of etcd to elect a leader.
+const SECOND_OPINION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The revision, the auth revision and the lease ids of this cluster's copy.
 pub(super) type Extent = (i64, u64, Vec<i64>);
@@ -30,7 +33,7 @@ pub(super) async fn note_index(local: &Local, etcd: &Connection, noted: &mut Ext
 }
 
 /// Fails with `Diverged` if etcd's Raft index has gone back.
-pub(super) async fn check_index(local: &Local, etcd: &Connection) -> Result<()> {
+async fn check_index(local: &Local, etcd: &Connection) -> Result<()> {
     let Some(noted) = Note::EtcdIndex.number(local) else {
         return Ok(());
     };
@@ -53,7 +56,9 @@ pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
     let check = async || {
         let known = local.revision();
         match etcd.revision().await? {
-            theirs if theirs < known => Err(Error::Diverged(format!("it is at revision {theirs}"))),
+            theirs if theirs < known => Err(Error::Diverged(format!(
+                "it had gone back to revision {theirs}"
+            ))),
             _ => check_index(local, etcd).await,
         }
     };
@@ -61,6 +66,39 @@ pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
         .get_or_try_init(|| Box::pin(check()))
         .await
         .copied()
+}
+
+/// Like [`vet`], for the leader, whose verdict is final. etcd's first member founds the cluster
+/// anew if it starts without its volume, while the others still have everything.
+pub(super) async fn check(local: &Local, etcd: &Connection) -> Result<()> {
+    let (verdict, link) = (vet(local, etcd).await, local.link()?);
+    let may_be_alone = etcd.is_leader() && link.source.endpoints.len() > 1;
+    if !(may_be_alone && matches!(verdict, Err(Error::Diverged(_)))) {
+        return verdict;
+    }
+    tracing::warn!(
+        endpoint = etcd.endpoint,
+        "etcd has older data here; asking its other members"
+    );
+    let another = async {
+        loop {
+            let mut members = link.connect_all().await.into_iter();
+            match members.find(|it| it.member_id != etcd.member_id) {
+                Some(other) => return other,
+                None => sleep(TICK / 4).await,
+            }
+        }
+    };
+    if let Ok(other) = timeout(SECOND_OPINION_TIMEOUT, another).await
+        && status(&other)
+            .await
+            .is_ok_and(|it| it.leader != etcd.member_id)
+        && vet(local, &other).await.is_ok()
+    {
+        let endpoints = format!("{} and {}", etcd.endpoint, other.endpoint);
+        return Err(Error::SplitSource(endpoints));
+    }
+    verdict
 }
 
 async fn status(etcd: &Connection) -> Result<StatusResponse> {

@@ -177,6 +177,11 @@ impl Link {
         if !mark.follows() && mark.source.cluster_id != 0 {
             return self.connect_to_any_half(prefer).await;
         }
+        if self.split.lock().is_some() {
+            // A half that is only slow must not pass for one that was stopped.
+            self.refuse_split()?;
+            self.check_split(&self.connect_all().await).await?;
+        }
         let mut members = self.gather(prefer, PREFERENCE_TIMEOUT).await?;
         let checked = timeout(SPLIT_TIMEOUT, self.check_split(&members)).await;
         checked.unwrap_or_else(|_| self.refuse_split())?;
@@ -193,6 +198,9 @@ impl Link {
         if let Some(endpoints) = split::find(members).await {
             *self.split.lock() = Some((endpoints, Instant::now()));
         }
+        self.split
+            .lock()
+            .take_if(|it| it.1.elapsed() >= SPLIT_MEMORY);
         self.refuse_split()
     }
 
@@ -319,7 +327,7 @@ impl Link {
             .await
     }
 
-    /// The failures of new connections to the members, if most fail, or a split among them.
+    /// The failures of new connections to the members, if most fail or they are two clusters.
     /// Unless `needs_source`, any other cluster will do: a rebuilt standby has a new id.
     pub(crate) async fn redial(&self, needs_source: bool) -> Vec<Error> {
         let redial = async |position| {
@@ -346,11 +354,11 @@ impl Link {
         if let Err(split) = self.check_split(&members).await {
             return vec![split];
         }
-        if errors.len() > count / 2 {
-            errors
-        } else {
-            Vec::new()
+        if errors.len() <= count / 2 {
+            // A minority may just be down. But a member that was recovered has a new cluster id.
+            errors.retain(|it| matches!(it, Error::OtherCluster { .. }));
         }
+        errors
     }
 
     fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, (usize, Result<Connection>)>> {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::checks::name_of;
 use super::verb::{SESSION_TIMEOUT, Verb};
-use crate::error::{Result, within};
+use crate::error::{Result, STRANGER_ADVICE, within};
 use crate::hashes::{self, Hashes};
 use crate::member::{Local, TICK};
 use crate::source::{Connection, Prefer, Spool, path};
@@ -221,11 +221,16 @@ impl Verb {
     async fn members_to_hash(&mut self) -> Result<Vec<Arc<Connection>>> {
         let local = self.local.clone();
         let link = local.link()?;
-        let (mut dialled, mut members) = (link.connect_all().await, Vec::new());
+        let (mut dialled, stranger) = tokio::join!(link.connect_all(), link.connect_successor());
         link.check_split(&dialled).await?;
+        if let Some(Connection { endpoint, .. }) = stranger {
+            let text = format!("{endpoint} belongs to another cluster; {STRANGER_ADVICE}");
+            self.note(Kind::Obstacle, text);
+        }
         if !local.mark().is_of_etcd() {
             return Ok(vec![link.connect(Prefer::Follower).await?]);
         }
+        let mut members = Vec::new();
         for member in link.shared().await?.members().await? {
             let name = name_of(&member);
             match dialled.iter().position(|it| it.member_id == member.id) {

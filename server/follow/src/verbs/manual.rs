@@ -274,6 +274,10 @@ impl Verb {
 
     /// Takes the operator's word that the source of a promoted cluster will not return.
     pub(super) async fn give_up_source(&mut self) -> Result<()> {
+        if let Some(link) = &self.local.link {
+            // The promotion has deposed one half at most.
+            link.check_split(&link.connect_all().await).await?;
+        }
         let problem = self.local.figures.borrow().problem.clone();
         let is_released = matches!(*self.work.borrow(), Work::Released(_)) && problem.is_empty();
         if !is_released && self.is_source_answering().await {
