@@ -67,6 +67,8 @@ pub(crate) struct Figures {
     pub(crate) concerns: BTreeMap<Concern, String>,
     /// This cluster's permissions were those of etcd at this time.
     pub(crate) users_current_at: Option<Instant>,
+    /// The member of etcd that the leader follows, and then those that it lists; else empty.
+    pub(crate) etcd_members: Vec<u64>,
     /// How long a rollback would take, in words.
     pub(crate) rollback_time: Option<String>,
 }

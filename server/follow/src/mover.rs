@@ -234,6 +234,9 @@ impl Mover {
             let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
             answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
             answer.window_left_seconds = self.local.window_left().as_secs().try_into().ok();
+            answer
+                .etcd_members
+                .clone_from(&self.local.figures.borrow().etcd_members);
             answer.is_cut_off = self.is_cut_off();
             answer.avoided_id = self.local.link.as_ref().map_or(0, Link::avoided_id);
             Ok(answer.encode_to_vec().into())

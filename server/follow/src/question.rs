@@ -75,6 +75,9 @@ pub(crate) struct Answer {
     /// The log has that lease as etcd had it after the question. Never before 0.12.7.
     #[prost(bool, tag = "10")]
     pub(crate) has_copied_lease: bool,
+    /// See [`Figures::etcd_members`]. Empty before 0.12.8.
+    #[prost(uint64, repeated, tag = "11")]
+    pub(crate) etcd_members: Vec<u64>,
 }
 
 impl Answer {
@@ -94,6 +97,7 @@ impl Answer {
             users_current_at: users_at.max(figures.users_current_at),
             activity: status.activity.clone(),
             problem: status.problem.clone(),
+            etcd_members: self.etcd_members.clone(),
             ..Figures::default()
         };
     }

@@ -1,9 +1,12 @@
 //! One member of the source is forced into a cluster of its own, while the others go on.
 
-use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_proto::etcdserverpb::LeaseGrantRequest;
+use quoin_proto::quoinapipb::{MoveStatusResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
+use quoin_tests::wait;
 
+use super::split_brain::copy_volume;
 use super::support::{assert_same, ctl, eventually, follow, force, pair, problem, restart};
 use crate::support::{CALM, put, put_request};
 
@@ -49,7 +52,7 @@ async fn a_split_source_is_reported_and_not_cut_over_until_one_half_stops() {
 }
 
 #[tokio::test]
-async fn a_write_to_the_half_that_the_leader_does_not_follow_is_not_acknowledged() {
+async fn the_half_that_the_leader_does_not_follow_gets_no_calls() {
     let mut etcd = Cluster::start(as_etcd(Options::new(3))).await.unwrap();
     put(&etcd, 0, "old", "1").await;
     let (options, urls) = (Options::new(3).flags(CALM), etcd.urls());
@@ -62,13 +65,59 @@ async fn a_write_to_the_half_that_the_leader_does_not_follow_is_not_acknowledged
     for _ in 0..30 {
         ctl(&etcd, "lease grant 900").unwrap();
     }
+    let is_current = |it: &MoveStatusResponse| {
+        it.problem.is_empty() && it.lag_millis.is_some_and(|lag| lag < 1000)
+    };
+    moving::wait_status(&quoin, "the stream", is_current)
+        .await
+        .unwrap();
     quoin.set_flags(member, &[&follow(&etcd)]).unwrap();
+    quoin.start_member(member).unwrap();
+    let refused = wait::until("a refused grant", moving::DEADLINE, async || {
+        let request = LeaseGrantRequest { id: 0, ttl: 900 };
+        let error = quoin
+            .lease(member)
+            .unwrap()
+            .lease_grant(request)
+            .await
+            .unwrap_err();
+        let is_named = |(_, log): &(String, String)| log.contains("do not list each other");
+        quoin
+            .logs()
+            .iter()
+            .any(is_named)
+            .then_some(())
+            .ok_or(error.to_string())
+    });
+    refused.await.unwrap();
+    assert!(
+        ctl(&etcd, "lease list")
+            .unwrap()
+            .starts_with("found 30 leases")
+    );
+}
+
+#[tokio::test]
+async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 3).await;
+    copy_volume(&mut etcd).await;
+    let mut clone = Cluster::prepare(as_etcd(Options::new(1))).unwrap();
+    let copy = etcd.member(0).unwrap().data.with_extension("old");
+    std::fs::rename(copy, &clone.member(0).unwrap().data).unwrap();
+    clone.start_all().unwrap();
+    // These take its Raft index beyond the original's.
+    for _ in 0..30 {
+        ctl(&clone, "lease grant 900").unwrap();
+    }
+    let member = (quoin.wait_leader().await.unwrap() + 1) % 3;
+    quoin.terminate(member).await.unwrap();
+    quoin.set_flags(member, &[&follow(&clone)]).unwrap();
     quoin.start_member(member).unwrap();
     quoin.wait_member_ready(member).await.unwrap();
     let mut kv = quoin.kv(member).unwrap();
     let astray = tokio::spawn(async move { kv.put(put_request("lock", "astray")).await });
-    eventually(&etcd, "get lock", "astray").await;
-    put(&etcd, 1, "lock", "followed").await;
+    eventually(&clone, "get lock", "astray").await;
+    put(&etcd, 0, "lock", "followed").await;
     astray.await.unwrap().unwrap_err();
     problem(&quoin, "differs here").await;
     let refused = ctl(&quoin, "move cut --yes --force").unwrap_err();

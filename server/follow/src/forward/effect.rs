@@ -1,7 +1,7 @@
 //! Checks that this cluster's revision is the one that a forwarded write has made.
 //!
-//! The number alone does not show that: this member and its leader may each reach another half of
-//! a split etcd, and neither may see both.
+//! The number alone does not show that: this member and its leader may each reach another copy of
+//! an etcd whose machines were cloned.
 
 use bytes::Bytes;
 use prost::Message;

@@ -284,10 +284,15 @@ async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
     if local.foreign_write.get().is_some() {
         return false;
     }
-    let vetted = timeout(ATTEMPT_TIMEOUT, vet(local, etcd)).await;
+    let check = async {
+        vet(local, etcd).await?;
+        let members = local.figures.borrow().etcd_members.clone();
+        etcd.is_among(&members).await
+    };
+    let vetted = timeout(ATTEMPT_TIMEOUT, check).await;
     vetted
         .inspect_err(|_| etcd.give_up())
-        .is_ok_and(|it| it.is_ok())
+        .is_ok_and(|it| matches!(it, Ok(true)))
 }
 
 /// Waits until this member has the revision that etcd has now.

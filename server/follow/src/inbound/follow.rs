@@ -314,7 +314,15 @@ impl Following {
     /// The source's revision, and when that was the newest: a Quoin may lag behind its own source.
     async fn ask_revision(&self, now: Instant) -> Result<(i64, Option<Instant>)> {
         if self.source.is_etcd() {
-            return Ok((self.source.revision().await?, Some(now)));
+            let (revision, members) =
+                tokio::try_join!(self.source.revision(), self.source.members())?;
+            let ids = [self.source.member_id]
+                .into_iter()
+                .chain(members.iter().map(|it| it.id));
+            self.session
+                .figures
+                .send_modify(|it| it.etcd_members = ids.collect());
+            return Ok((revision, Some(now)));
         }
         let status: MoveStatusResponse = self.source.call(path::MOVE_STATUS, &()).await?;
         let follows = status.phase() == MovePhase::Following;

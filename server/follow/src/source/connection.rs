@@ -50,6 +50,8 @@ pub(crate) struct Connection {
     pub(crate) version: String,
     /// Set once the etcd behind it has shown no sign of a restore, which would end the connection.
     pub(crate) vetted: tokio::sync::OnceCell<()>,
+    /// The member that was last compared with this one, and whether they are of one cluster.
+    pub(super) kinship: parking_lot::Mutex<(u64, bool)>,
     wire: Box<dyn Wire>,
     account: Arc<Account>,
     opened: Instant,
@@ -101,6 +103,7 @@ impl Connection {
             leader_id: 0,
             version: String::new(),
             vetted: tokio::sync::OnceCell::new(),
+            kinship: (0, true).into(),
             wire,
             account,
             opened: Instant::now(),

@@ -25,6 +25,29 @@ pub(super) async fn find(members: &[Connection]) -> Option<String> {
     None
 }
 
+impl Connection {
+    /// Whether this member and the first of `members`, which lists the rest, list each other. That
+    /// tells the halves apart for a caller that reaches only one. Without `members`, the last
+    /// answer stands.
+    pub(crate) async fn is_among(&self, members: &[u64]) -> Result<bool> {
+        let known = *self.kinship.lock();
+        let Some(&first) = members.first().filter(|it| known != (**it, true)) else {
+            return Ok(known.1);
+        };
+        let is_among = members.contains(&self.member_id)
+            && self.members().await?.iter().any(|it| it.id == first);
+        if known.1 && !is_among {
+            tracing::warn!(
+                endpoint = self.endpoint,
+                "this member of etcd and the one that the leader follows do not list each other, \
+                 so it gets no calls; if that lasts, etcd is split in two"
+            );
+        }
+        *self.kinship.lock() = (first, is_among);
+        Ok(is_among)
+    }
+}
+
 /// In one cluster, no other leader has a quorum between two moments at which the same one has it.
 async fn are_apart(one: &Connection, other: &Connection) -> Result<bool> {
     let before = confirmed_leader(one).await?;

@@ -287,10 +287,11 @@ impl Verb {
         if self.local.mark().phase() == MovePhase::Open {
             return Err(Error::Superseded);
         }
-        self.note(
-            Kind::Ok,
-            "this cluster follows the source, and has no fence of its own there",
-        );
+        let text = match self.local.mark().is_halted {
+            true => "this cluster has stopped following the source, and has no fence there",
+            false => "this cluster follows the source, and has no fence of its own there",
+        };
+        self.note(Kind::Ok, text);
         Ok(())
     }
 }
