@@ -58,9 +58,12 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         let began = Instant::now();
         let ended = run_session(local, term, work, &mut needs_snapshot).await;
         work.send_replace(Work::None);
+        let follows = local.mark().follows();
         local.figures.send_modify(|it| {
             it.concerns.clear();
-            it.etcd_members.clear();
+            if !follows {
+                it.etcd_members.clear();
+            }
         });
         local.report(ended.as_ref().err());
         let Err(error) = ended else { continue };

@@ -284,15 +284,10 @@ async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
     if local.foreign_write.get().is_some() {
         return false;
     }
-    let check = async {
-        vet(local, etcd).await?;
-        let members = local.figures.borrow().etcd_members.clone();
-        etcd.is_among(&members).await
-    };
-    let vetted = timeout(ATTEMPT_TIMEOUT, check).await;
+    let vetted = timeout(ATTEMPT_TIMEOUT, vet(local, etcd)).await;
     vetted
         .inspect_err(|_| etcd.give_up())
-        .is_ok_and(|it| matches!(it, Ok(true)))
+        .is_ok_and(|it| it.is_ok())
 }
 
 /// Waits until this member has the revision that etcd has now.

@@ -73,6 +73,7 @@ pub(crate) async fn run(
     let is_proven = !source.is_etcd() && Box::pin(ancestry::check(session, &source)).await?;
     if source.is_etcd() {
         Box::pin(restored_etcd::check(session, &source)).await?;
+        publish_members(session, &source).await?;
     }
     if session.wasted_downloads.lock().is_zero() {
         session.report(None);
@@ -107,6 +108,13 @@ pub(crate) async fn run(
         failed = following.pump(spool) => failed,
         failed = checks => failed,
     }
+}
+
+/// Tells the members which etcd they may call.
+async fn publish_members(session: &Session, etcd: &Connection) -> Result<()> {
+    let ids = etcd.kin().await?;
+    session.figures.send_modify(|it| it.etcd_members = ids);
+    Ok(())
 }
 
 /// An operator can still promote a cluster that has stopped following, so it watches its source.
@@ -314,14 +322,8 @@ impl Following {
     /// The source's revision, and when that was the newest: a Quoin may lag behind its own source.
     async fn ask_revision(&self, now: Instant) -> Result<(i64, Option<Instant>)> {
         if self.source.is_etcd() {
-            let (revision, members) =
-                tokio::try_join!(self.source.revision(), self.source.members())?;
-            let ids = [self.source.member_id]
-                .into_iter()
-                .chain(members.iter().map(|it| it.id));
-            self.session
-                .figures
-                .send_modify(|it| it.etcd_members = ids.collect());
+            let published = publish_members(&self.session, &self.source);
+            let (revision, ()) = tokio::try_join!(self.source.revision(), published)?;
             return Ok((revision, Some(now)));
         }
         let status: MoveStatusResponse = self.source.call(path::MOVE_STATUS, &()).await?;

@@ -53,6 +53,13 @@ async fn check_index(local: &Local, etcd: &Connection) -> Result<()> {
 /// Must pass before a member uses a connection for a client. It may have reconnected before the
 /// leader, and its writes would take a restored etcd back to this cluster's revision.
 pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
+    check_progress(local, etcd).await?;
+    let members = local.figures.borrow().etcd_members.clone();
+    let is_followed = etcd.is_among(&members).await?;
+    is_followed.then_some(()).ok_or(Error::Superseded)
+}
+
+async fn check_progress(local: &Local, etcd: &Connection) -> Result<()> {
     let check = async || {
         let known = local.revision();
         match etcd.revision().await? {
@@ -71,7 +78,7 @@ pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
 /// Like [`vet`], for the leader, whose verdict is final. etcd's first member founds the cluster
 /// anew if it starts without its volume, while the others still have everything.
 pub(super) async fn check(local: &Local, etcd: &Connection) -> Result<()> {
-    let (verdict, link) = (vet(local, etcd).await, local.link()?);
+    let (verdict, link) = (check_progress(local, etcd).await, local.link()?);
     let may_be_alone = etcd.is_leader() && link.source.endpoints.len() > 1;
     if !(may_be_alone && matches!(verdict, Err(Error::Diverged(_)))) {
         return verdict;
@@ -82,23 +89,32 @@ pub(super) async fn check(local: &Local, etcd: &Connection) -> Result<()> {
     );
     let another = async {
         loop {
-            let mut members = link.connect_all().await.into_iter();
-            match members.find(|it| it.member_id != etcd.member_id) {
-                Some(other) => return other,
-                None => sleep(TICK / 4).await,
+            match find_intact(local, etcd).await {
+                Ok(found) => return found,
+                Err(_) => sleep(TICK / 4).await,
             }
         }
     };
-    if let Ok(other) = timeout(SECOND_OPINION_TIMEOUT, another).await
-        && status(&other)
-            .await
-            .is_ok_and(|it| it.leader != etcd.member_id)
-        && vet(local, &other).await.is_ok()
-    {
-        let endpoints = format!("{} and {}", etcd.endpoint, other.endpoint);
-        return Err(Error::SplitSource(endpoints));
+    match timeout(SECOND_OPINION_TIMEOUT, another).await {
+        Ok(Some(other)) => Err(Error::SplitSource(format!("{} and {other}", etcd.endpoint))),
+        _ => verdict,
     }
-    verdict
+}
+
+/// The endpoint of a member that `older` does not lead, and that has lost nothing. An error leaves
+/// the question open.
+async fn find_intact(local: &Local, older: &Connection) -> Result<Option<String>> {
+    let mut members = local.link()?.connect_all().await.into_iter();
+    let other = members
+        .find(|it| it.member_id != older.member_id)
+        .ok_or(Error::TimedOut("etcd's other members"))?;
+    if status(&other).await?.leader == older.member_id {
+        return Ok(None);
+    }
+    match check_progress(local, &other).await {
+        Err(Error::Diverged(_)) => Ok(None),
+        checked => checked.map(|()| Some(other.endpoint)),
+    }
 }
 
 async fn status(etcd: &Connection) -> Result<StatusResponse> {

@@ -26,16 +26,27 @@ pub(super) async fn find(members: &[Connection]) -> Option<String> {
 }
 
 impl Connection {
+    /// The argument for another connection's [`Self::is_among`].
+    pub(crate) async fn kin(&self) -> Result<Vec<u64>> {
+        let mut ids = Vec::from_iter(self.members().await?.iter().map(|it| it.id));
+        match ids.iter().position(|id| *id == self.member_id) {
+            Some(own) => ids.swap(0, own),
+            // A proxy may list itself instead of the members.
+            None => ids.clear(),
+        }
+        Ok(ids)
+    }
+
     /// Whether this member and the first of `members`, which lists the rest, list each other. That
-    /// tells the halves apart for a caller that reaches only one. Without `members`, the last
-    /// answer stands.
+    /// tells the halves apart for a caller that reaches only one. True without `members`.
     pub(crate) async fn is_among(&self, members: &[u64]) -> Result<bool> {
         let known = *self.kinship.lock();
         let Some(&first) = members.first().filter(|it| known != (**it, true)) else {
-            return Ok(known.1);
+            return Ok(true);
         };
-        let is_among = members.contains(&self.member_id)
-            && self.members().await?.iter().any(|it| it.id == first);
+        // Asked in any case, so that a connection to a member that has gone is given up.
+        let is_listed = self.members().await?.iter().any(|it| it.id == first);
+        let is_among = is_listed && members.contains(&self.member_id);
         if known.1 && !is_among {
             tracing::warn!(
                 endpoint = self.endpoint,
