@@ -13,8 +13,8 @@ use crate::{member::Local, notes::Note, session::Session};
 
 pub(crate) const OTHER_HISTORY: &str = "etcd seems to have lost history, and may have writes that \
     this cluster lacks; compare all keys before you stop it and remove --follow";
-pub(super) const OTHER_USERS: &str = "etcd's users or roles have changed since this cluster copied them; \
-    compare them before you stop it and remove --follow";
+pub(super) const OTHER_USERS: &str = "etcd's users or roles have changed since this cluster \
+    copied them; compare them before you stop it and remove --follow";
 
 /// Commits the note for `revision`, the last that this cluster has from etcd.
 pub(crate) async fn note(local: &Local, revision: i64) -> Result<()> {
