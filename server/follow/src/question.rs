@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost::Message;
 use quoin_proto::quoinapipb::{
-    AnnounceRequest, AnnounceResponse, MoveRequest, MoveResponse, MoveStatusResponse,
+    AnnounceRequest, AnnounceResponse, MovePhase, MoveRequest, MoveResponse, MoveStatusResponse,
 };
 use quoin_proto::reason::Reason;
 use quoin_state::replica::Tag;
@@ -91,9 +91,12 @@ impl Answer {
         // An older leader reports a problem when it cannot copy the users.
         let older_age = status.lag_millis.filter(|_| status.problem.is_empty());
         let users_at = time(self.users_age_millis.or(older_age));
+        // A primary that becomes a standby would count its lag from its own last cut.
+        let is_primary = status.phase() == MovePhase::Open && status.way_back_until == 0;
+        let known_at = figures.current_at.filter(|_| !is_primary);
         *figures = Figures {
             source_revision: status.source_revision,
-            current_at: time(status.lag_millis).max(figures.current_at),
+            current_at: time(status.lag_millis).max(known_at),
             users_current_at: users_at.max(figures.users_current_at),
             activity: status.activity.clone(),
             problem: status.problem.clone(),
@@ -112,5 +115,26 @@ impl Question {
             Some(text) => Err(Refusal::Leader(Reason::named(&answer.reason), text)),
             None => Ok(answer),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_outlasts_an_election_but_not_a_time_as_the_primary() {
+        let (mut figures, asked) = (Figures::default(), Instant::now());
+        let mut hear = |phase, lag_millis| {
+            let mut answer = Answer::default();
+            answer.status.set_phase(phase);
+            answer.status.lag_millis = lag_millis;
+            answer.update(&mut figures, asked);
+            figures.current_at
+        };
+        assert_eq!(hear(MovePhase::Following, Some(0)), Some(asked));
+        assert_eq!(hear(MovePhase::Following, None), Some(asked));
+        hear(MovePhase::Open, None);
+        assert_eq!(hear(MovePhase::Following, None), None);
     }
 }

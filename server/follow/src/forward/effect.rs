@@ -3,12 +3,11 @@
 //! The number alone does not show that: this member and its leader may each reach another copy of
 //! an etcd whose machines were cloned.
 
-use bytes::Bytes;
-use prost::Message;
 use quoin_base::key_range::KeyRange;
-use quoin_proto::etcdserverpb::{self as pb, request_op, response_op};
+use quoin_proto::etcdserverpb::{self as pb, request_op};
 use quoin_proto::quoinpb::command::Request;
-use quoin_store::mvcc::{RangeQuery, ReadTransaction, record::Record};
+use quoin_proto::raw::{self, response_op::Response};
+use quoin_store::mvcc::{Error, RangeQuery, ReadTransaction, record::Record};
 
 enum Change<'a> {
     Put(&'a pb::PutRequest),
@@ -16,41 +15,46 @@ enum Change<'a> {
 }
 
 /// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not.
+///
+/// Reads only the index and the records that were just applied, so it needs no thread of its own.
 pub(super) fn is_missing(
     view: &ReadTransaction,
     revision: i64,
     request: &Request,
-    reply: &Bytes,
-) -> bool {
-    let changes = match request {
-        Request::Put(put) => vec![Change::Put(put)],
-        Request::DeleteRange(it) => {
-            of_delete(it, &Message::decode(reply.clone()).unwrap_or_default())
-        }
-        Request::Txn(it) => of_txn(it, &Message::decode(reply.clone()).unwrap_or_default()),
+    reply: &Response,
+) -> Result<bool, Error> {
+    let changes = match (request, reply) {
+        (Request::Put(put), _) => vec![Change::Put(put)],
+        (Request::DeleteRange(it), Response::ResponseDeleteRange(done)) => of_delete(it, done),
+        (Request::Txn(it), Response::ResponseTxn(done)) => of_txn(it, done),
         _ => Vec::new(),
     };
-    changes.iter().enumerate().any(|(at, change)| {
-        change.is_missing(view, revision) && !changes[at + 1..].iter().any(|it| it.undoes(change))
-    })
+    for (at, change) in changes.iter().enumerate() {
+        match change.is_missing(view, revision) {
+            Ok(true) if !changes[at + 1..].iter().any(|it| it.undoes(change)) => return Ok(true),
+            Ok(_) | Err(Error::Compacted { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
 }
 
 impl Change<'_> {
-    fn is_missing(&self, view: &ReadTransaction, revision: i64) -> bool {
-        match self {
-            Self::Put(put) => view.key_value(&put.key, revision).is_ok_and(|found| {
-                let record = found.and_then(|it| Record::decode(it).ok());
-                !record.is_some_and(|it| is_made_by(&it, put, revision))
-            }),
+    fn is_missing(&self, view: &ReadTransaction, revision: i64) -> Result<bool, Error> {
+        Ok(match self {
+            Self::Put(put) => match view.key_value(&put.key, revision)? {
+                Some(found) => !is_made_by(&Record::decode(found)?, put, revision),
+                None => true,
+            },
             Self::Deletion(range) => {
                 let query = RangeQuery {
                     revision,
                     count_only: true,
                     ..RangeQuery::new(range.clone())
                 };
-                view.range(&query).is_ok_and(|found| found.count > 0)
+                view.range(&query)?.count > 0
             }
-        }
+        })
     }
 
     /// etcd's check for duplicate keys lets some such pairs into one transaction.
@@ -71,8 +75,8 @@ fn is_made_by(record: &Record, put: &pb::PutRequest, revision: i64) -> bool {
         && (put.ignore_lease || record.lease() == put.lease)
 }
 
-fn of_txn<'a>(txn: &'a pb::TxnRequest, reply: &pb::TxnResponse) -> Vec<Change<'a>> {
-    use {request_op::Request as Asked, response_op::Response as Done};
+fn of_txn<'a>(txn: &'a pb::TxnRequest, reply: &raw::TxnResponse) -> Vec<Change<'a>> {
+    use {Response as Done, request_op::Request as Asked};
     let branch = if reply.succeeded {
         &txn.success
     } else {
@@ -91,7 +95,7 @@ fn of_txn<'a>(txn: &'a pb::TxnRequest, reply: &pb::TxnResponse) -> Vec<Change<'a
 
 fn of_delete(
     request: &pb::DeleteRangeRequest,
-    reply: &pb::DeleteRangeResponse,
+    reply: &raw::DeleteRangeResponse,
 ) -> Vec<Change<'static>> {
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
     Vec::from_iter((reply.deleted > 0).then_some(Change::Deletion(range)))

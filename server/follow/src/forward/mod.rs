@@ -236,29 +236,19 @@ impl Forwarder {
             1 if revision <= mark.cut_revision => {}
             _ => return None,
         }
-        if effect::is_missing(&local.store.read(), revision, request, &reply) {
-            let problem = format!(
-                "member {:x} has made revision {revision} at {}, and it differs here, so there \
-                 seem to be {TWO_CLUSTERS}; that member serves no writes until you have stopped \
-                 one of them, and restarted it",
-                local.member_id, etcd.endpoint
-            );
-            tracing::error!(problem, "etcd is split, or has lost history");
-            let _ = local.foreign_write.set(problem);
-            return None;
-        }
         let keys = |response| {
-            Outcome::Keys(KeysReply {
+            check_effect(local, etcd, revision, request, &response)?;
+            Some(Outcome::Keys(KeysReply {
                 response,
                 reads: None,
-            })
+            }))
         };
         Some(match request {
-            Request::Put(_) => keys(Response::ResponsePut(Message::decode(reply).ok()?)),
+            Request::Put(_) => keys(Response::ResponsePut(Message::decode(reply).ok()?))?,
             Request::DeleteRange(_) => {
-                keys(Response::ResponseDeleteRange(Message::decode(reply).ok()?))
+                keys(Response::ResponseDeleteRange(Message::decode(reply).ok()?))?
             }
-            Request::Txn(_) => keys(Response::ResponseTxn(Message::decode(reply).ok()?)),
+            Request::Txn(_) => keys(Response::ResponseTxn(Message::decode(reply).ok()?))?,
             Request::Compaction(request) => {
                 local
                     .commit(MoveStep::Compacted(request.revision))
@@ -278,6 +268,30 @@ impl Forwarder {
             _ => return None,
         })
     }
+}
+
+/// `None` if this cluster's `revision` is not the one that `etcd` has made, or cannot be read.
+fn check_effect(
+    local: &Local,
+    etcd: &Connection,
+    revision: i64,
+    request: &Request,
+    reply: &Response,
+) -> Option<()> {
+    let is_missing = effect::is_missing(&local.store.read(), revision, request, reply)
+        .inspect_err(|error| tracing::error!(%error, revision, "cannot check a forwarded write"))
+        .ok()?;
+    if is_missing {
+        let problem = format!(
+            "member {:x} has made revision {revision} at {}, and it differs here, so there seem \
+             to be {TWO_CLUSTERS}; that member serves no writes until you have stopped one of \
+             them, and restarted it",
+            local.member_id, etcd.endpoint
+        );
+        tracing::error!(problem, "etcd is split, or has lost history");
+        let _ = local.foreign_write.set(problem);
+    }
+    (!is_missing).then_some(())
 }
 
 async fn is_vetted(local: &Local, etcd: &Connection) -> bool {

@@ -154,21 +154,21 @@ async fn repeat_announcement(session: &Session, source: &Connection) -> Infallib
 /// Identifies the source, and releases a Quoin from an abandoned cut.
 async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
     let (mark, mut id) = (session.mark(), source.source);
-    let revision = if source.is_etcd() {
+    if source.is_etcd() {
         // This read barrier also brings the member's alarms up to date.
         let revision = source.revision().await?;
         if mark.phase() == MovePhase::None && fence::is_raised(source).await? {
             return Err(Error::Corrupt);
         }
-        revision
-    } else {
-        let reply = session.announce(source).await?;
-        session.settle(&mark).await?;
-        id.instance = reply.instance;
-        reply.revision
-    };
+        session.note_source_revision(revision);
+        return Ok(id);
+    }
+    let reply = session.announce(source).await?;
+    session.settle(&mark).await?;
+    id.instance = reply.instance;
+    let revision = reply.revision;
     session.note_source_revision(revision);
-    match revision < session.revision() && !mark.is_halted && !source.is_etcd() {
+    match revision < session.revision() && !mark.is_halted {
         true => Err(Error::Diverged(format!(
             "it had gone back to revision {revision}"
         ))),

@@ -5,14 +5,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quoin_proto::etcdserverpb::StatusResponse;
 use tokio::time::{sleep, timeout};
 
 use super::{old_copy, snapshot::Snapshot};
 use crate::error::{Error, Result};
 use crate::member::{Local, TICK};
 use crate::notes::Note;
-use crate::source::{Connection, path};
+use crate::source::Connection;
 
 /// Enough for the other members of etcd to elect a leader.
 const SECOND_OPINION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +24,7 @@ pub(super) type Extent = (i64, u64, Vec<i64>);
 pub(super) async fn note_index(local: &Local, etcd: &Connection, noted: &mut Extent) -> Result<()> {
     let extent = (local.revision(), local.auth.revision(), local.lessor.ids());
     if extent != *noted {
-        let index = status(etcd).await?.raft_applied_index;
+        let index = etcd.confirmed_status().await?.raft_applied_index;
         Note::EtcdIndex.write(local, &index.to_string()).await?;
         *noted = extent;
     }
@@ -40,7 +39,7 @@ async fn check_index(local: &Local, etcd: &Connection) -> Result<()> {
     // The verdict is final, and behind a proxy a member that lags may answer.
     for pause in [Duration::ZERO, TICK] {
         sleep(pause).await;
-        let status = status(etcd).await?;
+        let status = etcd.confirmed_status().await?;
         if status.raft_index.max(status.raft_applied_index) >= noted.unsigned_abs() {
             return Ok(());
         }
@@ -108,19 +107,13 @@ async fn find_intact(local: &Local, older: &Connection) -> Result<Option<String>
     let other = members
         .find(|it| it.member_id != older.member_id)
         .ok_or(Error::TimedOut("etcd's other members"))?;
-    if status(&other).await?.leader == older.member_id {
+    if other.confirmed_status().await?.leader == older.member_id {
         return Ok(None);
     }
     match check_progress(local, &other).await {
         Err(Error::Diverged(_)) => Ok(None),
         checked => checked.map(|()| Some(other.endpoint)),
     }
-}
-
-async fn status(etcd: &Connection) -> Result<StatusResponse> {
-    // After this read barrier, the member has all that any member had applied before.
-    etcd.revision().await?;
-    etcd.call(path::STATUS, &()).await
 }
 
 /// Fails with `Diverged` if a restore has bumped etcd's revision since this cluster's copy.

@@ -44,6 +44,15 @@ const ZERO: Bytes = Bytes::from_static(&[0]);
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Connection {
+    /// The status after a read barrier, when the member has all that any member had applied before.
+    pub(crate) async fn confirmed_status(&self) -> Result<pb::StatusResponse> {
+        // A Quoin that takes no writes refuses reads, but answers this after the barrier.
+        if self.is_etcd() || self.call::<()>(path::ANCESTRY, &()).await.is_err() {
+            self.read_at(0).await?;
+        }
+        self.call(path::STATUS, &()).await
+    }
+
     pub(crate) fn is_etcd(&self) -> bool {
         self.source.kind() == SourceKind::Etcd
     }

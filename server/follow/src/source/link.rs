@@ -23,8 +23,6 @@ const PREFERENCE_TIMEOUT: Duration = Duration::from_millis(100);
 /// For this long after no member has answered, calls fail without dialling.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// A proof of a split outlasts a redial that meets an election in one half.
-const SPLIT_MEMORY: Duration = Duration::from_secs(8);
 /// An election holds up the reads that would prove a split.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -89,8 +87,7 @@ pub(crate) struct Link {
     greeted_revision: AtomicI64,
     /// The cluster that has answered the last greeting; else 0.
     greeted_cluster_id: AtomicU64,
-    /// Two endpoints that were last proven to be two clusters, and when.
-    split: parking_lot::Mutex<Option<(String, Instant)>>,
+    split: split::Proof,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +111,7 @@ impl Link {
             avoided_id: 0.into(),
             greeted_revision: 0.into(),
             greeted_cluster_id: 0.into(),
-            split: None.into(),
+            split: split::Proof::default(),
         }
     }
 
@@ -177,7 +174,7 @@ impl Link {
         if !mark.follows() && mark.source.cluster_id != 0 {
             return self.connect_to_any_half(prefer).await;
         }
-        if self.split.lock().is_some() {
+        if self.split.is_held() {
             // A half that is only slow must not pass for one that was stopped.
             self.refuse_split()?;
             self.check_split(&self.connect_all().await).await?;
@@ -195,22 +192,12 @@ impl Link {
 
     /// Fails if `members` are two clusters, or if the source was a moment ago.
     pub(crate) async fn check_split(&self, members: &[Connection]) -> Result<()> {
-        if let Some(endpoints) = split::find(members).await {
-            *self.split.lock() = Some((endpoints, Instant::now()));
-        }
-        self.split
-            .lock()
-            .take_if(|it| it.1.elapsed() >= SPLIT_MEMORY);
+        self.split.update(members).await;
         self.refuse_split()
     }
 
     pub(crate) fn refuse_split(&self) -> Result<()> {
-        match &*self.split.lock() {
-            Some((endpoints, at)) if at.elapsed() < SPLIT_MEMORY => {
-                Err(Error::SplitSource(endpoints.clone()))
-            }
-            _ => Ok(()),
-        }
+        self.split.refuse_if_recent()
     }
 
     /// At least one member, the best first. Dials all at once, and waits `least` for a silent one.
@@ -321,10 +308,20 @@ impl Link {
 
     /// A connection to each member that answers.
     pub(crate) async fn connect_all(&self) -> Vec<Connection> {
-        self.dial_all()
-            .filter_map(|(_, dialled)| std::future::ready(dialled.ok()))
-            .collect()
-            .await
+        self.survey().await.0
+    }
+
+    /// The same, and an endpoint at which a third cluster answers.
+    pub(crate) async fn survey(&self) -> (Vec<Connection>, Option<String>) {
+        let (mut dials, mut members, mut stranger) = (self.dial_all(), Vec::new(), None);
+        while let Some((_, dialled)) = dials.next().await {
+            match dialled {
+                Ok(member) => members.push(member),
+                Err(Error::OtherCluster { endpoint, .. }) => stranger = Some(endpoint),
+                Err(_) => {}
+            }
+        }
+        (members, stranger)
     }
 
     /// The failures of new connections to the members, if most fail or they are two clusters.

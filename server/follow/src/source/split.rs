@@ -3,13 +3,45 @@
 //! That happens when one member is started with `--force-new-cluster` and the others return. Both
 //! halves then make the same revision numbers, and a fence stops only one of them.
 
-use quoin_proto::etcdserverpb::StatusResponse;
+use std::time::Duration;
 
-use super::{calls::path, connection::Connection};
-use crate::error::Result;
+use tokio::time::Instant;
+
+use super::connection::Connection;
+use crate::error::{Error, Result};
+
+/// A proof outlasts a redial that meets an election in one half.
+const MEMORY: Duration = Duration::from_secs(8);
+
+/// Two endpoints that were last proven to be two clusters, and when.
+#[derive(Debug, Default)]
+pub(super) struct Proof(parking_lot::Mutex<Option<(String, Instant)>>);
+
+impl Proof {
+    /// Whether there was a proof, however old, that no check has withdrawn.
+    pub(super) fn is_held(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    pub(super) async fn update(&self, members: &[Connection]) {
+        if let Some(endpoints) = find(members).await {
+            *self.0.lock() = Some((endpoints, Instant::now()));
+        }
+        self.0.lock().take_if(|it| it.1.elapsed() >= MEMORY);
+    }
+
+    pub(super) fn refuse_if_recent(&self) -> Result<()> {
+        match &*self.0.lock() {
+            Some((endpoints, at)) if at.elapsed() < MEMORY => {
+                Err(Error::SplitSource(endpoints.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 /// Names two `members` that are proven to be apart. Makes no call if all have named one leader.
-pub(super) async fn find(members: &[Connection]) -> Option<String> {
+async fn find(members: &[Connection]) -> Option<String> {
     let mut led = Vec::from_iter(members.iter().filter(|it| it.leader_id != 0));
     led.sort_by_key(|it| it.position);
     for (at, one) in led.iter().enumerate() {
@@ -61,18 +93,11 @@ impl Connection {
 
 /// In one cluster, no other leader has a quorum between two moments at which the same one has it.
 async fn are_apart(one: &Connection, other: &Connection) -> Result<bool> {
-    let before = confirmed_leader(one).await?;
-    let (between, _) = confirmed_leader(other).await?;
-    let differs = before.0 != 0 && between != 0 && between != before.0;
-    Ok(differs && confirmed_leader(one).await? == before)
-}
-
-/// The leader and the term that `member` knows after a read barrier.
-async fn confirmed_leader(member: &Connection) -> Result<(u64, u64)> {
-    // A Quoin that takes no writes refuses linearizable reads, but answers this after the barrier.
-    if member.is_etcd() || member.call::<()>(path::ANCESTRY, &()).await.is_err() {
-        member.read_at(0).await?;
+    let before = one.confirmed_status().await?;
+    let between = other.confirmed_status().await?.leader;
+    if before.leader == 0 || [0, before.leader].contains(&between) {
+        return Ok(false);
     }
-    let status: StatusResponse = member.call(path::STATUS, &()).await?;
-    Ok((status.leader, status.raft_term))
+    let after = one.confirmed_status().await?;
+    Ok((after.leader, after.raft_term) == (before.leader, before.raft_term))
 }

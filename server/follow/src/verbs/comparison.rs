@@ -221,9 +221,9 @@ impl Verb {
     async fn members_to_hash(&mut self) -> Result<Vec<Arc<Connection>>> {
         let local = self.local.clone();
         let link = local.link()?;
-        let (mut dialled, stranger) = tokio::join!(link.connect_all(), link.connect_successor());
+        let (mut dialled, stranger) = link.survey().await;
         link.check_split(&dialled).await?;
-        if let Some(Connection { endpoint, .. }) = stranger {
+        if let Some(endpoint) = stranger {
             let text = format!("{endpoint} belongs to another cluster; {STRANGER_ADVICE}");
             self.note(Kind::Obstacle, text);
         }
