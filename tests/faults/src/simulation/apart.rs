@@ -7,6 +7,24 @@ use std::process::Command;
 use super::{Outcome, Settings};
 use crate::{Error, Result};
 
+impl Settings {
+    /// The flags of `faults one` and `faults replay` that give these settings.
+    pub fn flags(&self) -> Vec<String> {
+        fn named(flag: &str, value: Option<impl clap::ValueEnum>) -> Option<String> {
+            Some(format!("{flag}={}", value?.to_possible_value()?.get_name()))
+        }
+        let flags = [
+            Some(format!("--trouble-seconds={}", self.trouble_seconds)),
+            named("--plant", self.plant),
+            named("--situation", self.situation),
+            (!self.armed.is_empty()).then(|| format!("--armed={}", self.armed)),
+            self.is_calm.then(|| "--calm".to_owned()),
+            self.is_told.then(|| "--told".to_owned()),
+        ];
+        flags.into_iter().flatten().collect()
+    }
+}
+
 /// Runs a seed by the binary `faults`; a process that does not end as it should
 /// is a violation.
 ///
@@ -15,27 +33,7 @@ use crate::{Error, Result};
 pub fn run_apart(binary: &Path, seed: u64, settings: &Settings) -> Result<Outcome> {
     let mut command = Command::new(binary);
     command.args(["one", &seed.to_string()]);
-    command.args(["--trouble-seconds", &settings.trouble_seconds.to_string()]);
-    if let Some(plant) = settings.plant {
-        let name = clap::ValueEnum::to_possible_value(&plant);
-        command.args(["--plant", name.as_ref().map_or("", |name| name.get_name())]);
-    }
-    if let Some(situation) = settings.situation {
-        let name = clap::ValueEnum::to_possible_value(&situation);
-        command.args([
-            "--situation",
-            name.as_ref().map_or("", |name| name.get_name()),
-        ]);
-    }
-    if !settings.armed.is_empty() {
-        command.args(["--armed", &settings.armed]);
-    }
-    if settings.is_calm {
-        command.arg("--calm");
-    }
-    if settings.is_told {
-        command.arg("--told");
-    }
+    command.args(settings.flags());
     let output = command.output().map_err(Error::io("run a seed apart"))?;
     let parsed = serde_json::from_slice(&output.stdout);
     Ok(parsed.unwrap_or_else(|_| Outcome {

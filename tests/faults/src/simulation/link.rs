@@ -32,6 +32,8 @@ const WINDOW: usize = 16;
 const SNAPSHOT_PIECE_BYTES: usize = 4 << 10;
 /// Milliseconds by which a message is late at most: longer than every timeout of a call.
 pub(super) const LATE_MAX: u64 = 9000;
+/// Milliseconds: long enough for a revocation and a grant, and shorter than a timeout.
+const SLOW_TTL_MAX: u64 = 900;
 /// An etcd without other clients.
 const METRICS: &str =
     "etcd_debugging_mvcc_watch_stream_total 0\netcd_server_client_requests_total 0\n";
@@ -54,6 +56,8 @@ pub(super) struct Quality {
     pub(super) latency_max: u64,
     /// Milliseconds for which a stream stalls before each window, so that calls overtake it.
     pub(super) stall: u64,
+    /// Of 1000 replies with a lease's TTL, so many are slow, and other calls overtake them.
+    pub(super) slow_ttls: u64,
     /// Of 1000 messages, so many are lost with their connection, and as many are late.
     pub(super) faulty: u64,
     /// Messages are held until this time.
@@ -93,6 +97,14 @@ impl Link {
             random: random.into(),
             scratch,
         })
+    }
+
+    async fn delay_ttl(&self) {
+        let (quality, mut random) = (*self.quality.lock(), self.random.lock().fork());
+        if random.chance(quality.slow_ttls) {
+            self.record.note("link-late", &[]);
+            sleep(Duration::from_millis(random.between(1, SLOW_TTL_MAX))).await;
+        }
     }
 
     /// Waits for as long as a message travels. `None` if it is lost.
@@ -198,7 +210,11 @@ impl Connection {
             )
         });
         let is_stream = call.path.ends_with("/Feed") || call.path.ends_with("/Watch");
+        let is_ttl = call.path.ends_with("/LeaseTimeToLive");
         let replies = self.answer(call).await;
+        if is_ttl {
+            self.link.delay_ttl().await;
+        }
         let replies = replies.unwrap_or_else(|status| stream::iter([Err(status)]).boxed());
         let mut windows = replies
             .map(Some)

@@ -150,8 +150,8 @@ impl Many<'_> {
             totals.add(&outcome);
             if let Some(violation) = &outcome.violation {
                 shown::clear();
-                let seed = outcome.seed;
-                println!("seed {seed}: {violation}\n  again: faults replay {seed}");
+                let (seed, flags) = (outcome.seed, self.settings.flags().join("' '"));
+                println!("seed {seed}: {violation}\n  again: faults replay {seed} '{flags}'");
                 if !self.goes_on {
                     return Ok(ControlFlow::Break(()));
                 }
