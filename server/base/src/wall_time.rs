@@ -17,7 +17,7 @@ pub const ERROR_MAX: i64 = 30 * 24 * 3_600_000;
 pub struct Ambiguous<P> {
     /// The state if the clock was right before it went back.
     pub earlier: P,
-    /// The state if the clock was right afterwards.
+    /// The latest possible state if the clock was right afterwards.
     pub later: P,
 }
 
@@ -33,7 +33,7 @@ impl std::fmt::Display for Ambiguous<i64> {
         write!(
             out,
             "a leader's clock went back, so that time is revision {earlier} if the clock was right \
-             before, and {later} if it was right afterwards; give a revision"
+             before, and up to {later} if it was right afterwards; give a revision"
         )
     }
 }
@@ -60,6 +60,7 @@ pub fn last_by<P: Copy + Ord>(
     let Some(latest) = stamps.iter().map(|it| it.1).filter(|it| *it <= time).max() else {
         return Ok(None);
     };
+    let all = stamps;
     let plausible = latest.saturating_sub(ERROR_MAX)..=time.saturating_add(ERROR_MAX);
     let mut stamps = Vec::from_iter(stamps.iter().filter(|it| plausible.contains(&it.1)));
     while stamps.pop_if(|it| it.1 > time).is_some() {}
@@ -71,10 +72,23 @@ pub fn last_by<P: Copy + Ord>(
     let runs_back = stamps
         .iter()
         .any(|it| it.1 > last_time.saturating_add(SKEW_MAX));
-    match runs_back && earlier != later {
-        true => Err(Ambiguous { earlier, later }),
-        false => Ok(known.last().copied()),
+    if runs_back && earlier != later {
+        return Err(Ambiguous { earlier, later });
     }
+    let rest = &all[all.partition_point(|it| it.0 <= later)..];
+    match last_misdated(rest, time).filter(|_| last_time < time) {
+        Some(later) => Err(Ambiguous { earlier, later }),
+        None => Ok(known.last().copied()),
+    }
+}
+
+/// If a later stamp shows that the first position of `rest` may be stamped too late, the last
+/// position before that stamp. Any of those may have been reached before `time`.
+fn last_misdated<P: Copy + Ord>(rest: &[(P, i64)], time: i64) -> Option<P> {
+    let first = rest.chunk_by(|one, other| one.0 == other.0).next()?;
+    let corrected = time..first.iter().map(|it| it.1).min()?.saturating_sub(SKEW_MAX);
+    let witness = rest.iter().find(|it| corrected.contains(&it.1))?;
+    rest.iter().map(|it| it.0).rfind(|it| *it < witness.0)
 }
 
 #[cfg(test)]
@@ -92,11 +106,14 @@ mod tests {
     fn only_times_that_a_wrong_clock_touches_are_refused() {
         let behind = [100, 1000, 1004, 410, 1020];
         assert_eq!(at(&behind, 99), Ok(None));
-        assert_eq!(at(&behind, 400), Ok(Some(1)));
+        assert_eq!(at(&behind, 100), Ok(Some(1)));
+        assert_eq!(at(&behind, 400), Err((1, 3)));
+        assert_eq!(at(&[100, 405, 1000, 410], 400), Ok(Some(1)));
         assert_eq!(at(&behind, 1002), Err((2, 4)));
         assert_eq!(at(&behind, 1010), Err((3, 4)));
         assert_eq!(at(&behind, 1020), Ok(Some(5)));
         let ahead = [100, 900, 200, 1000];
+        assert_eq!(at(&ahead, 150), Err((1, 2)));
         assert_eq!(at(&ahead, 300), Err((1, 3)));
         assert_eq!(at(&ahead, 1000), Ok(Some(4)));
     }
@@ -107,6 +124,7 @@ mod tests {
         assert_eq!(at(&[100, 205, 200], 205), Ok(Some(3)));
         let year = 365 * 86_400;
         assert_eq!(at(&[100, year, 200, 300, -year], 250), Ok(Some(3)));
+        assert_eq!(at(&[100, year, 200], 150), Err((1, 2)));
     }
 
     #[test]

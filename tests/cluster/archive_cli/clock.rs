@@ -81,7 +81,7 @@ async fn a_time_that_a_slow_clock_has_stamped_again_is_refused() {
     site.says(
         &extract,
         1,
-        "revision 2 if the clock was right before, and 4 if",
+        "revision 2 if the clock was right before, and up to 4 if",
     );
     assert_eq!(
         site.json("archive extract archive a.db --to=0s")["revision"],
@@ -329,4 +329,25 @@ async fn the_first_write_after_an_unset_clock_was_corrected_is_found_by_its_time
     site.write(&["put a 6"]).await;
     let line = format!("archive extract archive a.db --to={}", time.to_rfc3339());
     assert_eq!(site.json(&line)["revision"], 5);
+}
+
+#[tokio::test]
+async fn no_time_silently_lacks_the_writes_of_a_clock_that_was_ahead() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    let present = || DateTime::from_timestamp_millis(now()).unwrap().to_rfc3339();
+    site.write(&["put a 2"]).await;
+    shift_clock(&site, 60);
+    site.write(&["put a ahead"; 20]).await;
+    shift_clock(&site, 0);
+    let idle = present();
+    site.write(&["put a corrected"]).await;
+    let times = [(idle, 22), (present(), 23)];
+    // The corrected stamp is in the last segment first, and then before one with a lower name.
+    for _ in 0..2 {
+        for (time, revision) in &times {
+            let line = format!("archive extract archive a.db --to={time}");
+            site.says(&line, 1, &format!("and up to {revision} if"));
+        }
+        site.write(&["put a later"]).await;
+    }
 }

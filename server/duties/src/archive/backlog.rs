@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::JumpDetector;
+use quoin_base::wall_time::{JumpDetector, SKEW_MAX};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
@@ -55,7 +55,9 @@ impl Backlog {
         debug_assert!(marks.is_sorted());
         let mut own = std::mem::take(&mut self.stamps).into_iter().peekable();
         for mark in marks {
-            let age = Duration::from_millis((now - mark.time).max(0).unsigned_abs());
+            // A mark from the future has an unknown age, which must not pass for none.
+            let millis = (now - mark.time).max(mark.time - now - SKEW_MAX).max(0);
+            let age = Duration::from_millis(millis.unsigned_abs());
             let mut since = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
             while let Some((stamp, seen)) = own.next_if(|(it, _)| it.position <= mark.position) {
                 since = since.min(seen);
@@ -124,6 +126,13 @@ mod tests {
         let stamps = observed([(2, 900_000), (3, 5)]).stamps();
         assert_eq!([stamps[0], stamps[2]], [(2, 900_000), (3, 5)].map(stamp));
         assert!(stamps[1] >= stamp((3, 900_000)));
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_does_not_reset_the_lag() {
+        let mut backlog = Backlog::default();
+        backlog.adopt(vec![stamp((2, 600_000))], 0);
+        assert!(backlog.oldest().unwrap().elapsed() > Duration::from_secs(500));
     }
 
     #[test]

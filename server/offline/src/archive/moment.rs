@@ -1,5 +1,7 @@
 //! Finds the position that a timeline had reached at a time.
 
+use std::iter::once;
+
 use quoin_archive::{Kind, Object};
 use quoin_base::wall_time::{self, Ambiguous};
 use quoin_failpoint::planted;
@@ -8,8 +10,8 @@ use quoin_store::mvcc::change_set::{Effect, Position};
 use super::error::{ArchiveError, Fault};
 use super::{catalog::Catalog, reader::Reader};
 
-/// A clock can be unset for any number of segments, and each read is a download.
-const UNSET_READS_MAX: usize = 16;
+/// A clock can be wrong for any number of segments, and each read is a download.
+const READS_MAX: usize = 16;
 
 /// The last position known at `time`, and a fault if the archive may lack a later one. `usable` is
 /// `listed` without the objects that were found damaged.
@@ -46,17 +48,23 @@ pub(super) fn position_at(
     around.extend(known_by_name.max_by_key(|it| it.time));
     around.sort_by_key(|it| (it.to, it.time));
     around.dedup();
+    let mut read = Vec::new();
     for last in around {
         if last.kind == Kind::Segment {
             // If the route needs this segment too, it meets the error again.
             let _ = refine(&mut stamps, reader, last);
         }
         if let Some(next) = next_segment(last.to).filter(|_| last.time < time) {
-            refine(&mut stamps, reader, next)?;
-            for segment in around_correction(&usable.segments, next, time) {
+            for segment in once(next).chain(around_correction(&usable.segments, next, time)) {
                 refine(&mut stamps, reader, segment)?;
+                read.push(segment);
             }
         }
+    }
+    for segment in may_hide_correction(&usable.segments, time).filter(|it| !read.contains(it)) {
+        // Damage after `time` must not prevent a restore to before it.
+        let _ = refine(&mut stamps, reader, segment);
+        reader.discard(segment);
     }
     match wall_time::last_by(&stamps, time) {
         Ok(None) => Ok((Position::default(), None)),
@@ -85,7 +93,24 @@ fn around_correction<'a>(segments: &'a [Object], first: &Object, time: i64) -> &
     }
     let later = &segments[segments.partition_point(|it| it.to <= first.to)..];
     let unset_count = later.iter().take_while(|it| is_unset(it)).count();
-    &later[unset_count.saturating_sub(UNSET_READS_MAX)..later.len().min(unset_count + 1)]
+    &later[unset_count.saturating_sub(READS_MAX)..later.len().min(unset_count + 1)]
+}
+
+/// Segments that are named after `time`, but can have earlier stamps: the one in which a clock was
+/// set back is named by the time without that jump.
+fn may_hide_correction(segments: &[Object], time: i64) -> impl Iterator<Item = &Object> {
+    let is_after = |one: i64, other: i64| one > other.saturating_add(wall_time::SKEW_MAX);
+    let later = &segments[segments.iter().take_while(|it| it.time <= time).count()..];
+    // A clock that jumps ahead leaves a gap. In a quiet cluster, no name need show its return.
+    let has_gap = later.first().is_some_and(|it| is_after(it.time, time));
+    let (near, far) = later.split_at(later.len().min(READS_MAX * usize::from(has_gap)));
+    let peaks = far.iter().enumerate().filter(move |(at, it)| {
+        is_after(it.time, time)
+            && far
+                .get(at + 1)
+                .is_none_or(|next| is_after(it.time, next.time))
+    });
+    near.iter().chain(peaks.map(|(_, it)| it).take(READS_MAX))
 }
 
 /// Adds the stamps inside `segment`, after others of the same position.
