@@ -25,6 +25,7 @@ mod source;
 mod tail;
 
 mod hashes;
+mod likeness;
 mod member;
 mod notes;
 mod question;

@@ -35,8 +35,6 @@ pub(crate) struct Local {
     pub(crate) redial_failure: parking_lot::Mutex<Option<String>>,
     /// On the leader: the last such failure that another member has told it, and when.
     pub(crate) peer_redial_failure: parking_lot::Mutex<Option<(String, Instant)>>,
-    /// Set once a write of this member has reached an etcd that the leader does not follow.
-    pub(crate) foreign_write: std::sync::OnceLock<String>,
     /// On the leader: the last call of a promoted standby that has deposed nobody.
     pub(crate) rival: parking_lot::Mutex<Option<crate::rival::Call>>,
     /// The time spent on snapshots since one was last put to use.
@@ -97,6 +95,7 @@ pub(crate) enum Concern {
     LargeRevision,
     EtcdQuota,
     Pace,
+    OldRelease,
 }
 
 /// Shows long work in the status until it is dropped.
@@ -121,7 +120,6 @@ impl Local {
             unconfigured: None.into(),
             redial_failure: None.into(),
             peer_redial_failure: None.into(),
-            foreign_write: std::sync::OnceLock::new(),
             rival: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
@@ -215,8 +213,16 @@ impl Local {
     }
 
     pub(crate) fn own_redial_problem(&self) -> Option<String> {
-        let foreign = self.foreign_write.get().cloned();
-        foreign.or_else(|| self.redial_failure.lock().clone())
+        let (mark, failure) = (self.mark(), self.redial_failure.lock().clone());
+        let link = self
+            .link
+            .as_ref()
+            .filter(|_| mark.follows() && !mark.is_halted);
+        let outliers = link.and_then(|it| it.outliers.problem(self.member_id));
+        failure
+            .into_iter()
+            .chain(outliers)
+            .min_by_key(|it| !it.contains(TWO_CLUSTERS))
     }
 
     /// The report of a member that has found the source split.
@@ -227,6 +233,16 @@ impl Local {
     pub(crate) fn check_releases(&self) -> Result<()> {
         self.require(Feature::Move)
             .map_err(|members| Error::Outdated(members[0].id))
+    }
+
+    /// Names a member that could not keep a rollback window.
+    pub(crate) fn old_release_problem(&self) -> Option<String> {
+        let outdated = self.require(Feature::MoveParts).err()?;
+        Some(format!(
+            "member {:x} runs a release before 0.11.0, which lifts etcd's fence whenever it \
+             leads; upgrade it first",
+            outdated[0].id
+        ))
     }
 
     /// Commits a step that depends on no session.

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quoin_base::error_chain::error_chain;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, STRANGER_ADVICE};
+use crate::likeness;
 use crate::member::{Local, TICK};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -24,13 +26,17 @@ pub(crate) async fn run(local: &Local) {
         link.is_answered().await;
     }
     loop {
-        sleep(failed_at.map_or(INTERVAL, |_| RETRY_PAUSE)).await;
+        let is_well = failed_at.is_none() && local.own_redial_problem().is_none();
+        sleep(if is_well { INTERVAL } else { RETRY_PAUSE }).await;
         let (mark, current_at) = (local.mark(), local.figures.borrow().current_at);
         let is_needed = local.needs_source() || mark.awaits_switchover();
-        let mut errors = match is_needed || local.closed_phase().is_none() {
+        let (members, mut errors) = match is_needed || local.closed_phase().is_none() {
             true => link.redial(local.needs_source()).await,
-            false => Vec::new(),
+            false => Default::default(),
         };
+        link.outliers.note_running(&members);
+        // A member that fails now is asked again in the next round.
+        join_all(members.iter().map(|it| likeness::check(local, it))).await;
         let is_split = |it: &Error| matches!(it, Error::SplitSource(_));
         // The operator is meant to stop a former source. One that refuses still runs, unwatched.
         // So may a silent etcd, whose fence any client can lift.

@@ -171,6 +171,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
              that and repeat `quoinctl move rehearse`. Otherwise save this cluster's snapshot, and \
              start it again from empty data directories"
         }
+        (Following, _) if local.split_problem().is_some() => "correct the problem before a cutover",
         (Following, SourceKind::Etcd) if mark.cuts_count > 0 => {
             "point the clients at etcd and stop this cluster, or run `quoinctl move cut` again"
         }

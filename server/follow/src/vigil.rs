@@ -5,6 +5,7 @@ use std::time::Duration;
 use quoin_proto::quoinapipb::MovePhase;
 use tokio::time::{Instant, sleep};
 
+use crate::likeness;
 use crate::member::{Freshness, Local, TICK};
 
 /// A change of etcd's users takes effect here after this at the latest, or the calls are refused.
@@ -48,7 +49,7 @@ pub(crate) fn may_forward(local: &Local) -> bool {
     (local.figures.borrow().users_current_at).is_some_and(|at| at.elapsed() <= USERS_AGE_MAX)
 }
 
-/// Takes short calls away from a member of etcd that stands still. Runs until dropped.
+/// Takes short calls away from a member of etcd that stands still or differs. Runs until dropped.
 pub(crate) async fn watch_connection(local: &Local) {
     let Some(link) = &local.link else { return };
     // During a rollback, etcd deletes the keys of a lease whose renewals wait.
@@ -63,6 +64,11 @@ pub(crate) async fn watch_connection(local: &Local) {
         let is_replaced = async {
             while !etcd.is_broken() && is_needed() {
                 sleep(TICK).await;
+                // The clients' calls meet the same error.
+                let _ = likeness::check(local, &etcd).await;
+                if follows_etcd(local) && link.outliers.contains(&etcd) {
+                    etcd.give_up();
+                }
             }
         };
         tokio::select! {

@@ -4,8 +4,10 @@ use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
-use super::split_brain::standby_of;
-use super::support::{ctl, eventually, follow, force, pair, problem, restart, wait_serving};
+use super::split_brain::{copy_volume, return_on_copy, standby_of};
+use super::support::{
+    assert_same, ctl, eventually, follow, force, pair, problem, restart, wait_serving,
+};
 use crate::managed::lose_disk;
 
 const RIVAL: &str = "was promoted, and takes writes too";
@@ -90,4 +92,20 @@ async fn a_second_promotion_skips_the_first_and_both_sides_report_it() {
         problem(side, RIVAL).await;
         eventually(side, "move status", "the side that you give up").await;
     }
+}
+
+#[tokio::test]
+async fn the_end_of_a_chain_is_not_promoted_while_the_primary_lives() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut b).await;
+    let c = standby_of(&b).await;
+    ctl(&a, "put later 1").unwrap();
+    assert_same(&a, &c).await;
+    return_on_copy(&mut b);
+    problem(&c, "another history").await;
+    eventually(&b, "move status", "seen current").await;
+    let refused = ctl(&c, "move promote --yes").unwrap_err();
+    assert!(refused.contains("would split the brain"), "{refused}");
+    a.kill_all().unwrap();
+    eventually(&c, "move promote --yes", "takes the writes").await;
 }

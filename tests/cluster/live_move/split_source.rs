@@ -97,10 +97,8 @@ async fn the_half_that_the_leader_does_not_follow_gets_no_calls() {
     );
 }
 
-#[tokio::test]
-async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
-    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 3).await;
-    copy_volume(&mut etcd).await;
+async fn clone_of(etcd: &mut Cluster) -> Cluster {
+    copy_volume(etcd).await;
     let mut clone = Cluster::prepare(as_etcd(Options::new(1))).unwrap();
     let copy = etcd.member(0).unwrap().data.with_extension("old");
     std::fs::rename(copy, &clone.member(0).unwrap().data).unwrap();
@@ -109,6 +107,13 @@ async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
     for _ in 0..30 {
         ctl(&clone, "lease grant 900").unwrap();
     }
+    clone
+}
+
+#[tokio::test]
+async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
+    let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 3).await;
+    let clone = clone_of(&mut etcd).await;
     let member = (quoin.wait_leader().await.unwrap() + 1) % 3;
     quoin.terminate(member).await.unwrap();
     quoin.set_flags(member, &[&follow(&clone)]).unwrap();
@@ -122,6 +127,29 @@ async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
     problem(&quoin, "differs here").await;
     let refused = ctl(&quoin, "move cut --yes --force").unwrap_err();
     assert!(refused.contains("differs here"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_clone_is_reported_without_any_call_and_avoided_until_it_stops() {
+    for lines in [["put k one", "put k other"], ["del kept", "del old"]] {
+        let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+        let mut clone = clone_of(&mut etcd).await;
+        ctl(&etcd, lines[0]).unwrap();
+        ctl(&clone, lines[1]).unwrap();
+        clone.kill_all().unwrap();
+        restart(
+            &mut quoin,
+            &[&format!("{},{}", follow(&etcd), clone.url(0))],
+        )
+        .await;
+        eventually(&quoin, "move status", "seen current").await;
+        clone.start_all().unwrap();
+        problem(&quoin, &format!("no calls to {}", clone.url(0))).await;
+        ctl(&quoin, "put served 1").unwrap();
+        clone.kill_all().unwrap();
+        let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
+        is_well.await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@
 
 mod effect;
 mod leases;
+mod past_reads;
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use quoin_state::moving::{MoveMark, MoveStep};
 use quoin_state::proposal::{Applied, KeysReply, Outcome, ReadError, ReadGate, ReadIndexFn};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::error::{Error, Refusal, TWO_CLUSTERS};
+use crate::error::{Error, Refusal};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
 use crate::{inbound::vet, vigil};
@@ -248,7 +249,10 @@ impl Forwarder {
             Request::DeleteRange(_) => {
                 keys(Response::ResponseDeleteRange(Message::decode(reply).ok()?))?
             }
-            Request::Txn(_) => keys(Response::ResponseTxn(Message::decode(reply).ok()?))?,
+            Request::Txn(txn) => {
+                let reply = past_reads::unnest(txn, Message::decode(reply).ok()?)?;
+                keys(Response::ResponseTxn(reply))?
+            }
             Request::Compaction(request) => {
                 local
                     .commit(MoveStep::Compacted(request.revision))
@@ -282,22 +286,12 @@ fn check_effect(
         .inspect_err(|error| tracing::error!(%error, revision, "cannot check a forwarded write"))
         .ok()?;
     if is_missing {
-        let problem = format!(
-            "member {:x} has made revision {revision} at {}, and it differs here, so there seem \
-             to be {TWO_CLUSTERS}; that member serves no writes until you have stopped one of \
-             them, and restarted it",
-            local.member_id, etcd.endpoint
-        );
-        tracing::error!(problem, "etcd is split, or has lost history");
-        let _ = local.foreign_write.set(problem);
+        local.link.as_ref()?.outliers.insert(etcd, revision);
     }
     (!is_missing).then_some(())
 }
 
 async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
-    if local.foreign_write.get().is_some() {
-        return false;
-    }
     let vetted = timeout(ATTEMPT_TIMEOUT, vet(local, etcd)).await;
     vetted
         .inspect_err(|_| etcd.give_up())
@@ -344,7 +338,7 @@ fn encode(request: &Request) -> Option<(&'static str, Bytes)> {
     let (path, message) = match request {
         Request::Put(put) => (path::PUT, put.encode_to_vec()),
         Request::DeleteRange(delete) => (path::DELETE, delete.encode_to_vec()),
-        Request::Txn(txn) => (path::TXN, txn.encode_to_vec()),
+        Request::Txn(txn) => (path::TXN, past_reads::nest(txn.clone()).encode_to_vec()),
         // The caller waits for the removal in this cluster.
         Request::Compaction(it) => (
             path::COMPACT,

@@ -3,12 +3,13 @@
 //! Such an etcd keeps its ids, and has no epochs that `ancestry` could check. Following it would
 //! delete the writes that only this cluster still has.
 
-use std::{sync::Arc, time::Duration};
+use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
 use super::{old_copy, snapshot::Snapshot};
 use crate::error::{Error, Result};
+use crate::likeness;
 use crate::member::{Local, TICK};
 use crate::notes::Note;
 use crate::source::Connection;
@@ -55,7 +56,12 @@ pub(crate) async fn vet(local: &Local, etcd: &Connection) -> Result<()> {
     check_progress(local, etcd).await?;
     let members = local.figures.borrow().etcd_members.clone();
     let is_followed = etcd.is_among(&members).await?;
-    is_followed.then_some(()).ok_or(Error::Superseded)
+    let outliers = &local.link()?.outliers;
+    let is_usable = || is_followed && !outliers.contains(etcd);
+    if is_usable() && etcd.compared_revision.load(Ordering::Relaxed) == 0 {
+        Box::pin(likeness::check(local, etcd)).await?;
+    }
+    is_usable().then_some(()).ok_or(Error::Superseded)
 }
 
 async fn check_progress(local: &Local, etcd: &Connection) -> Result<()> {
@@ -77,7 +83,15 @@ async fn check_progress(local: &Local, etcd: &Connection) -> Result<()> {
 /// Like [`vet`], for the leader, whose verdict is final. etcd's first member founds the cluster
 /// anew if it starts without its volume, while the others still have everything.
 pub(super) async fn check(local: &Local, etcd: &Connection) -> Result<()> {
-    let (verdict, link) = (check_progress(local, etcd).await, local.link()?);
+    let (mut verdict, link) = (check_progress(local, etcd).await, local.link()?);
+    if likeness::check(local, etcd).await? == Some(false) {
+        if likeness::is_shared_by_any(local).await? {
+            // The next session prefers that member.
+            return Err(Error::Superseded);
+        }
+        let text = format!("revision {} differs", local.revision());
+        verdict = verdict.and(Err(Error::Diverged(text)));
+    }
     let may_be_alone = etcd.is_leader() && link.source.endpoints.len() > 1;
     if !(may_be_alone && matches!(verdict, Err(Error::Diverged(_)))) {
         return verdict;
@@ -112,6 +126,7 @@ async fn find_intact(local: &Local, older: &Connection) -> Result<Option<String>
     }
     match check_progress(local, &other).await {
         Err(Error::Diverged(_)) => Ok(None),
+        Ok(()) if likeness::check(local, &other).await? == Some(false) => Ok(None),
         checked => checked.map(|()| Some(other.endpoint)),
     }
 }

@@ -1,6 +1,6 @@
 //! Tells beforehand how long a rollback would take, and what would stop it or close its window.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, time::Duration};
 
 use quoin_base::blocking;
 use tokio::time::{Instant, sleep};
@@ -24,6 +24,11 @@ const CLOSING_PERCENT: u64 = 90;
 const BACKLOG_BYTES_SMALL: i64 = 1 << 20;
 /// The log announces the end of the window so many milliseconds before.
 const NOTICE_MILLIS: u128 = 600_000;
+/// The precision of the backlog's size.
+const STRETCH_BYTES: i64 = 256 << 10;
+
+/// The surveyed backlog in stretches, each with its last revision and its bytes.
+type Sizes = VecDeque<(i64, i64)>;
 
 /// Revisions a second on both sides.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +37,6 @@ pub(crate) struct Pace {
     pub(crate) round_trip: Duration,
     pub(crate) write_rate: f64,
     replay_rate: f64,
-    /// The mean size of a revision.
-    revision_bytes: usize,
 }
 
 impl Pace {
@@ -62,7 +65,6 @@ impl Pace {
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         Ok(Self {
             round_trip,
-            revision_bytes: sample.iter().map(|it| it.bytes).sum::<usize>() / sample.len().max(1),
             write_rate: local.write_rate(),
             replay_rate: 1.0 / (trips * round_trip.as_secs_f64() + REVISION_SECONDS),
         })
@@ -97,15 +99,16 @@ pub(super) async fn run(session: &Session) -> Infallible {
         loop {
             let _ = check_time(session, &mut has_given_notice).await;
             let _ = check_space(session).await;
+            session.set_concern(Concern::OldRelease, session.old_release_problem());
             sleep(TICK).await;
         }
     };
     // The guard's rounds report an etcd that does not answer.
     let forecasts = async {
-        let mut surveyed = 0;
+        let (mut surveyed, mut sizes) = (0, Sizes::new());
         loop {
-            let _ = survey(session, &mut surveyed).await;
-            let _ = forecast(session).await;
+            let _ = survey(session, &mut surveyed, &mut sizes).await;
+            let _ = forecast(session, &mut sizes).await;
             sleep(2 * TICK).await;
         }
     };
@@ -120,6 +123,7 @@ pub(super) async fn run(session: &Session) -> Infallible {
         Concern::LargeRevision,
         Concern::EtcdQuota,
         Concern::Space,
+        Concern::OldRelease,
     ] {
         session.set_concern(concern, None);
     }
@@ -170,7 +174,7 @@ async fn check_space(session: &Session) -> Result<()> {
 }
 
 /// Reads the backlog after `surveyed`, up to the first revision that etcd would refuse.
-async fn survey(session: &Session, surveyed: &mut i64) -> Result<()> {
+async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Result<()> {
     let (bytes_max, newest) = (session.link()?.source.request_bytes_max, session.revision());
     if session.mark().mirrored_revision > *surveyed {
         *surveyed = session.mark().mirrored_revision;
@@ -197,12 +201,16 @@ async fn survey(session: &Session, surveyed: &mut i64) -> Result<()> {
                 break;
             }
             *surveyed = number;
+            let stretch = sizes
+                .pop_back_if(|it| it.1 < STRETCH_BYTES)
+                .unwrap_or_default();
+            sizes.push_back((number, stretch.1 + bytes as i64));
         }
     }
     Ok(())
 }
 
-async fn forecast(session: &Session) -> Result<()> {
+async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     let etcd = session.link()?.shared().await?;
     let pace = Pace::estimate(session, &etcd).await?;
     let backlog = session.revision() - session.mark().mirrored_revision;
@@ -210,8 +218,12 @@ async fn forecast(session: &Session) -> Result<()> {
     session.set_concern(Concern::Pace, time.clone().err());
     (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
     // The replay compacts etcd too, so at least these revisions must fit.
-    let kept = backlog.min(session.revision() - session.store.compact_revision());
-    let (bytes, mut problem) = (kept * pace.revision_bytes as i64, None);
+    let floor = session
+        .mark()
+        .mirrored_revision
+        .max(session.store.compact_revision());
+    sizes.retain(|it| it.0 > floor);
+    let (bytes, mut problem) = (sizes.iter().map(|it| it.1).sum::<i64>(), None);
     if bytes > BACKLOG_BYTES_SMALL
         && let Some(quota) = census::quota_bytes(session.link()?, etcd.position).await
         && bytes * 3 / 2 > room_below(&etcd, quota).await?
@@ -236,7 +248,6 @@ mod tests {
                 round_trip: Duration::ZERO,
                 write_rate,
                 replay_rate: 500.0,
-                revision_bytes: 0,
             };
             pace.rollback_time(30_000.0)
         };

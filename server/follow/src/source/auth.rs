@@ -2,7 +2,11 @@
 //!
 //! Every change raises the auth revision, except enabling. Source: etcd 3.4 to 3.7.
 
-use quoin_proto::etcdserverpb::AuthStatusResponse;
+use std::sync::atomic::Ordering;
+
+use quoin_proto::etcdserverpb::{
+    AuthStatusResponse, DowngradeRequest, downgrade_request::DowngradeAction,
+};
 
 use super::connection::{AUTH_IS_OFF, AUTHENTICATE, Connection};
 use super::{calls::path, census, link::Link};
@@ -13,7 +17,7 @@ pub(crate) async fn has_same_auth(
     etcd: &Connection,
     (is_on, revision): (bool, u64),
 ) -> Result<bool> {
-    if !etcd.version.starts_with("3.4.") {
+    if knows_auth_status(etcd).await? {
         let theirs: AuthStatusResponse = etcd.call(path::AUTH_STATUS, &()).await?;
         return Ok((theirs.enabled, theirs.auth_revision.max(1)) == (is_on, revision));
     }
@@ -21,6 +25,31 @@ pub(crate) async fn has_same_auth(
     let theirs = census::sum(&metrics, "etcd_debugging_auth_revision", |_| true);
     let theirs = theirs.ok_or_else(|| Error::NoAuthRevision(etcd.endpoint.clone()))?;
     Ok(theirs.max(1).unsigned_abs() == revision && (is_on || !is_auth_on(etcd).await?))
+}
+
+/// AuthStatus goes through etcd's log, and a member of 3.4 panics on that entry at every start.
+/// During an upgrade, such a member runs beside those of 3.5.
+async fn knows_auth_status(etcd: &Connection) -> Result<bool> {
+    if !etcd.version.starts_with("3.5.") || etcd.is_past_3_4.load(Ordering::Relaxed) {
+        return Ok(!etcd.version.starts_with("3.4."));
+    }
+    // This only reads, and succeeds only if the whole cluster has reached 3.5.
+    let request = DowngradeRequest {
+        action: DowngradeAction::Validate.into(),
+        version: "3.4.0".to_owned(),
+    };
+    let is_past = match etcd.call::<()>(path::DOWNGRADE, &request).await {
+        Err(error)
+            if error
+                .status()
+                .is_some_and(|it| it.message().contains("downgrade")) =>
+        {
+            false
+        }
+        validated => validated.map(|()| true)?,
+    };
+    etcd.is_past_3_4.store(is_past, Ordering::Relaxed);
+    Ok(is_past)
 }
 
 /// Works on etcd 3.4 too, which has no AuthStatus. etcd logs a failed login if the answer is yes.

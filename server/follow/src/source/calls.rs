@@ -31,6 +31,7 @@ pub(crate) mod path {
     pub(crate) const HASH: &str = "/etcdserverpb.Maintenance/HashKV";
     pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub(crate) const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
+    pub(crate) const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
     pub(crate) const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
     pub(crate) const MOVE_STATUS: &str = "/quoinapipb.Move/Status";
     pub(crate) const ANCESTRY: &str = "/quoinapipb.Ancestry/Check";
@@ -60,6 +61,10 @@ impl Connection {
     /// Whether it is an etcd 3.4 or 3.5, in which the last change of any alarm replaces the effect
     /// of all others until a restart.
     pub(crate) fn has_fragile_alarms(&self) -> bool {
+        self.is_before_3_6()
+    }
+
+    pub(super) fn is_before_3_6(&self) -> bool {
         ["3.4.", "3.5."]
             .iter()
             .any(|it| self.version.starts_with(it))

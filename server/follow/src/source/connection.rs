@@ -1,7 +1,7 @@
 //! A connection to one member of the source, which logs in again when its token has expired.
 
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -52,6 +52,10 @@ pub(crate) struct Connection {
     pub(crate) vetted: tokio::sync::OnceCell<()>,
     /// The member that was last compared with this one, and whether they are of one cluster.
     pub(super) kinship: parking_lot::Mutex<(u64, bool)>,
+    /// This cluster's revision when `likeness` last found no difference; else 0.
+    pub(crate) compared_revision: AtomicI64,
+    /// Set once this etcd 3.5 is known to have no older member.
+    pub(super) is_past_3_4: AtomicBool,
     wire: Box<dyn Wire>,
     account: Arc<Account>,
     opened: Instant,
@@ -104,6 +108,8 @@ impl Connection {
             version: String::new(),
             vetted: tokio::sync::OnceCell::new(),
             kinship: (0, true).into(),
+            compared_revision: 0.into(),
+            is_past_3_4: false.into(),
             wire,
             account,
             opened: Instant::now(),
@@ -264,7 +270,13 @@ impl Connection {
     pub(super) async fn check_login(&self) -> Result<()> {
         // Any user may ask for the status, but the feed needs the role root, as this call does.
         self.call::<()>(path::ROLE_LIST, &()).await?;
-        let Some(login) = &self.account.login else {
+        // This may be a former source's etcd with a member of 3.4, which AuthStatus would crash.
+        let Some(login) = self
+            .account
+            .login
+            .as_ref()
+            .filter(|_| !self.is_before_3_6())
+        else {
             return Ok(());
         };
         // A JWT outlives its password, which changes only with the auth revision.

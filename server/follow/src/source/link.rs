@@ -14,7 +14,7 @@ use quoin_state::moving::Moving;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{Account, Connection};
-use super::{calls::path, split, wire::Dial};
+use super::{calls::path, outliers::Outliers, split, wire::Dial};
 use crate::error::{Error, Result};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -88,6 +88,7 @@ pub(crate) struct Link {
     /// The cluster that has answered the last greeting; else 0.
     greeted_cluster_id: AtomicU64,
     split: split::Proof,
+    pub(crate) outliers: Outliers,
 }
 
 #[derive(Debug, Default)]
@@ -112,6 +113,7 @@ impl Link {
             greeted_revision: 0.into(),
             greeted_cluster_id: 0.into(),
             split: split::Proof::default(),
+            outliers: Outliers::default(),
         }
     }
 
@@ -233,6 +235,7 @@ impl Link {
         let (answered, avoided_id) = (Instant::now(), self.avoided_id());
         // How long a better member is worth waiting for.
         let patience = |it: &Connection| match it.is_leader() == (prefer == Prefer::Leader) {
+            _ if self.outliers.contains(it) => 2 * PROBE_PATIENCE,
             _ if it.member_id == avoided_id => PROBE_PATIENCE,
             false => PREFERENCE_TIMEOUT,
             true => Duration::ZERO,
@@ -324,9 +327,9 @@ impl Link {
         (members, stranger)
     }
 
-    /// The failures of new connections to the members, if most fail or they are two clusters.
+    /// New connections to the members, and the failures if most fail or they are two clusters.
     /// Unless `needs_source`, any other cluster will do: a rebuilt standby has a new id.
-    pub(crate) async fn redial(&self, needs_source: bool) -> Vec<Error> {
+    pub(crate) async fn redial(&self, needs_source: bool) -> (Vec<Connection>, Vec<Error>) {
         let redial = async |position| {
             let connection = match needs_source {
                 true => self.dial_at(position).await.1?,
@@ -349,13 +352,13 @@ impl Link {
             }
         }
         if let Err(split) = self.check_split(&members).await {
-            return vec![split];
+            return (members, vec![split]);
         }
         if errors.len() <= count / 2 {
             // A minority may just be down. But a member that was recovered has a new cluster id.
             errors.retain(|it| matches!(it, Error::OtherCluster { .. }));
         }
-        errors
+        (members, errors)
     }
 
     fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, (usize, Result<Connection>)>> {

@@ -8,6 +8,7 @@ mod wire;
 mod auth;
 pub(crate) mod census;
 pub(crate) mod fence;
+mod outliers;
 mod split;
 mod spool;
 

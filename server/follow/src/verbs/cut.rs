@@ -11,7 +11,7 @@ use quoin_proto::quoinapipb::{
     MovePhase, MoveStatusResponse, SourceKind, finding::Kind, move_request,
 };
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
-use quoin_state::cluster::{Feature, unix_milliseconds};
+use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
 use tokio::time::{Instant, sleep};
 
@@ -89,12 +89,7 @@ impl Verb {
                 0
             }
         };
-        if let Err(outdated) = self.local.require(Feature::MoveParts) {
-            let text = format!(
-                "member {:x} runs a release before 0.11.0, which lifts etcd's fence whenever it \
-                 leads; upgrade it first",
-                outdated[0].id
-            );
+        if let Some(text) = self.local.old_release_problem() {
             self.note(Kind::Obstacle, text);
         }
         let pace = Pace::estimate(&self.local, etcd).await?;

@@ -18,6 +18,9 @@ use crate::{notes::Note, release, rival};
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A few of the probes with which a standby measures its lag.
+const CURRENT_MILLIS_MAX: u64 = 5000;
+
 /// A few rounds of the leader's guard.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,6 +42,13 @@ impl Verb {
                     source.endpoint
                 ),
             );
+            return Ok(());
+        }
+        if timeout(SUCCESSOR_TIMEOUT, self.is_source_a_current_copy()).await == Ok(Some(true)) {
+            let text = "the source follows a cluster that still answers, so a promotion would \
+                        split the brain; save this cluster's snapshot and start it again from \
+                        empty data directories, or stop that cluster and repeat this command";
+            self.note(Kind::Failure, text);
             return Ok(());
         }
         // The leader first commits all that it has received.
@@ -94,6 +104,23 @@ impl Verb {
             );
         }
         Ok(())
+    }
+
+    /// Whether this cluster has left the history of a source that itself follows well.
+    async fn is_source_a_current_copy(&self) -> Option<bool> {
+        let link = self
+            .local
+            .link
+            .as_ref()
+            .filter(|_| self.local.has_diverged())?;
+        let source = link.shared().await.ok()?;
+        let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
+        Some(
+            status.phase() == MovePhase::Following
+                && status.source_cluster_id != self.local.cluster_id
+                && status.problem.is_empty()
+                && status.lag_millis? < CURRENT_MILLIS_MAX,
+        )
     }
 
     /// How far the promotion skips beyond `revision`, to pass all that clients may have seen.

@@ -56,7 +56,14 @@ pub(crate) async fn for_each(
 ) -> Result<()> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = folders.iter().cloned().chain(env::split_paths(&path));
-    let found: Vec<_> = folders.filter_map(Release::in_folder).collect();
+    let mut found: Vec<_> = folders.filter_map(Release::in_folder).collect();
+    for pair in RELEASES.windows(2) {
+        let [older, newer] =
+            [0, 1].map(|at| found.iter().position(|it| it.version.starts_with(pair[at])));
+        if let Some((older, newer)) = older.zip(newer) {
+            found[newer].previous = Some(found[older].etcd.clone());
+        }
+    }
     let mut problems = Vec::new();
     for minor in minors {
         let prefix = format!("{minor}.");
@@ -81,6 +88,8 @@ pub(crate) async fn for_each(
 pub(crate) struct Release {
     pub(crate) version: String,
     etcd: PathBuf,
+    /// The etcd of the minor release before, if that was found too.
+    pub(crate) previous: Option<PathBuf>,
     pub(crate) tools: Tools,
 }
 
@@ -101,6 +110,7 @@ impl Release {
             version: version.to_owned(),
             tools: Tools::new(&etcdctl, etcdutl.as_ref().unwrap_or(&etcdctl)).ok()?,
             etcd,
+            previous: None,
         })
     }
 

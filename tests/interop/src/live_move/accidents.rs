@@ -14,7 +14,7 @@ use quoin_tests::{binaries, http, moving, wait};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::operator::{Operator, in_folder};
-use super::{client::FENCE, load::MEMBERS_COUNT, restored};
+use super::{client::FENCE, load::MEMBERS_COUNT, mixed, past_reads, restored};
 use crate::etcd_files::fill;
 use crate::etcd_files::releases::{self, Release, Releases};
 use crate::programs::{STEP_DEADLINE, Tell, same};
@@ -37,6 +37,10 @@ pub async fn run(wanted: Releases<'_>, tell: Tell<'_>) -> Result<()> {
             if release.version.as_str() >= "3.5" {
                 restored::run(release, folder).await?;
             }
+            if let Some(previous) = &release.previous {
+                mixed::run(release, previous, folder).await?;
+            }
+            past_reads::run(release, folder).await?;
             let mut case = Case::start(release, folder).await?;
             case.leave_v2_key().await?;
             case.diverge().await?;
@@ -92,7 +96,11 @@ impl Case {
         self.replace_value(member, VALUES[0], VALUES[1]).await?;
         let sign = format!("at {}; compare the members", self.etcd.url(member));
         self.expect_refusal(&sign).await?;
-        self.replace_value(member, VALUES[1], VALUES[0]).await
+        self.replace_value(member, VALUES[1], VALUES[0]).await?;
+        let is_used = moving::wait_status(&self.quoin, "the repair", |it| {
+            !it.problem.contains("no calls")
+        });
+        is_used.await.map(drop)
     }
 
     async fn replace_value(&mut self, member: usize, old: &[u8], new: &[u8]) -> Result<()> {

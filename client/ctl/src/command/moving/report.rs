@@ -89,8 +89,9 @@ pub(super) fn lag(status: &MoveStatusResponse) -> Option<String> {
     let receives = status.phase() == MovePhase::Following || status.way_back_until != 0;
     // A source that is unreachable, or has another history, takes writes that nobody here counts.
     let is_blind = status.phase() == MovePhase::Following
-        && !status.problem.is_empty()
-        && status.lag_millis.is_none_or(|it| it > LAG_MILLIS_MAX);
+        && status
+            .lag_millis
+            .map_or(!status.problem.is_empty(), |it| it > LAG_MILLIS_MAX);
     let bound = if is_blind { " or more" } else { "" };
     match status.lag_millis {
         Some(millis) => Some(format!(
