@@ -62,7 +62,11 @@ async fn a_cut_takes_etcds_users_also_at_the_same_auth_revision() {
 
 #[tokio::test]
 async fn unequal_hashes_stay_in_the_status_until_they_are_equal() {
-    let (etcd, mut quoin) = forked(&["put k lost"], &["put k later"]).await;
+    let (etcd, mut quoin) = forked(
+        &["put k lost", "put z same"],
+        &["put k later", "put z same"],
+    )
+    .await;
     eventually(&quoin, "move rehearse", "compare the members").await;
     restart(&mut quoin, &[]).await;
     problem(&quoin, "may differ from its source").await;
@@ -74,7 +78,11 @@ async fn unequal_hashes_stay_in_the_status_until_they_are_equal() {
 
 #[tokio::test]
 async fn unequal_hashes_are_reported_although_no_snapshot_can_be_stored() {
-    let (_etcd, quoin) = forked(&["put k lost"], &["put k later"]).await;
+    let (_etcd, quoin) = forked(
+        &["put k lost", "put z same"],
+        &["put k later", "put z same"],
+    )
+    .await;
     let scratch = quoin.member(0).unwrap().data.join("member/follow");
     eventually(&quoin, "move status", "seen current").await;
     let _ = fs::remove_dir(&scratch);
@@ -272,4 +280,10 @@ async fn a_recovered_drill_does_not_depose_production() {
     b.start_all().unwrap();
     problem(&b, "takes writes too").await;
     put(&a, 0, "k", "v").await;
+}
+
+#[tokio::test]
+async fn another_put_at_the_same_revision_stops_the_following() {
+    let (_etcd, quoin) = forked(&["put k lost"], &["put k later"]).await;
+    problem(&quoin, "revision 7 differs").await;
 }
