@@ -31,12 +31,10 @@ pub(crate) async fn check(local: &Local, etcd: &Connection) -> Result<Option<boo
     if !is_copy || etcd.compared_revision.load(Ordering::Relaxed) == revision {
         return Ok(None);
     }
-    let (samples, mut is_alike) = (blocking::spawn(move || samples(&view)).await?, None);
-    for sample in samples.into_iter().flatten() {
-        is_alike = agrees(etcd, sample).await?;
-        if is_alike != Some(true) {
-            break;
-        }
+    let (mut is_alike, mut compared) = (compare(etcd, view, revision).await?, revision);
+    // A client's retry can make the newest revisions equal again, while older keys still differ.
+    if let (Some(true), Some(earlier)) = (is_alike, link.outliers.revision_of(etcd)) {
+        (is_alike, compared) = (compare(etcd, local.store.read(), earlier).await?, earlier);
     }
     // After a cut or during a seed, the view need not have been a state of etcd.
     let now = local.mark();
@@ -45,7 +43,7 @@ pub(crate) async fn check(local: &Local, etcd: &Connection) -> Result<Option<boo
     }
     match is_alike {
         Some(true) => link.outliers.remove(etcd, revision),
-        Some(false) => link.outliers.insert(etcd, revision),
+        Some(false) => link.outliers.insert(etcd, compared),
         None => {}
     }
     if is_alike != Some(false) {
@@ -54,11 +52,30 @@ pub(crate) async fn check(local: &Local, etcd: &Connection) -> Result<Option<boo
     Ok(is_alike)
 }
 
-/// Whether any member of etcd has this cluster's newest revision.
-pub(crate) async fn is_shared_by_any(local: &Local) -> Result<bool> {
-    let members = local.link()?.connect_all().await;
+/// Whether most members of `etcd`'s cluster are seen to differ, and none to agree.
+pub(crate) async fn do_most_differ(local: &Local, etcd: &Connection) -> Result<bool> {
+    let (link, listed) = (local.link()?, etcd.members().await?);
+    let voters_count = listed.iter().filter(|it| !it.is_learner).count();
+    let mut members = link.connect_all().await;
+    members.sort_by_key(|it| it.member_id);
+    members.dedup_by_key(|it| it.member_id);
     let verdicts = join_all(members.iter().map(|it| check(local, it))).await;
-    Ok(verdicts.iter().any(|it| matches!(it, Ok(Some(true)))))
+    let verdicts = Vec::from_iter(verdicts.into_iter().flatten().flatten());
+    let is_majority = 2 * verdicts.len() > voters_count.min(link.source.endpoints.len());
+    Ok(is_majority && !verdicts.contains(&true))
+}
+
+async fn compare(etcd: &Connection, view: ReadTransaction, revision: i64) -> Result<Option<bool>> {
+    let Some(samples) = blocking::spawn(move || samples(&view, revision)).await? else {
+        return Ok(None);
+    };
+    for sample in samples {
+        match agrees(etcd, sample).await? {
+            Some(true) => {}
+            other => return Ok(other),
+        }
+    }
+    Ok(Some(true))
 }
 
 /// `None` if etcd has compacted the revision.
@@ -78,11 +95,11 @@ async fn agrees(etcd: &Connection, (request, own): Sample) -> Result<Option<bool
     }
 }
 
-/// The first key of the newest revision, and after a deletion also its state before. `None` if that
+/// The first key `of` a revision, and after a deletion also its state before. `None` if that
 /// revision has no record that can be read.
-fn samples(view: &ReadTransaction) -> Option<Vec<Sample>> {
-    let (newest, mut first) = (Some(view.revision()).filter(|it| *it > 1)?, None);
-    let start = Position::of_revision(newest - 1);
+fn samples(view: &ReadTransaction, of: i64) -> Option<Vec<Sample>> {
+    let mut first = None;
+    let start = (of > 1).then(|| Position::of_revision(of - 1))?;
     let read = Feed::pinned(None, view, start)
         .ok()?
         .read(start, &mut |change| {
@@ -103,7 +120,7 @@ fn samples(view: &ReadTransaction) -> Option<Vec<Sample>> {
         };
         Some((request, own.map(prost::Message::decode).transpose().ok()?))
     };
-    (newest - i64::from(first.is_tombstone())..=newest)
+    (of - i64::from(first.is_tombstone())..=of)
         .map(sample)
         .collect()
 }

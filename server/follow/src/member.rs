@@ -96,6 +96,7 @@ pub(crate) enum Concern {
     EtcdQuota,
     Pace,
     OldRelease,
+    Silence,
 }
 
 /// Shows long work in the status until it is dropped.

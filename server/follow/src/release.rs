@@ -55,7 +55,7 @@ pub(crate) async fn watch_standby(local: &Local) -> Infallible {
             match other.call(path::MOVE_STATUS, &()).await {
                 Ok(status) if is_primary(&mark) => {
                     let is_open = match mark.has_standby(other.source.cluster_id) {
-                        true => takes_writes(local, &status),
+                        true => takes_writes(local, &status) || follows_twin(local, &status).await,
                         false => matches!(status.phase(), MovePhase::None | MovePhase::Open),
                     };
                     is_split = is_open && is_primary(&local.mark());
@@ -97,6 +97,7 @@ async fn release(session: &Session) -> Result<()> {
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
                 rival::relay(session, None);
+                session.set_concern(Concern::Split, None);
                 let is_gone = is_settled(session) && !session.link()?.is_answered().await;
                 return is_gone
                     .then_some(())
@@ -169,6 +170,7 @@ async fn may_be_open(local: &Local) -> Result<bool> {
         Ok(cluster) => check_source(local, &cluster).await,
         Err(_) => {
             local.set_concern(Concern::Overtaken, None);
+            local.set_concern(Concern::Split, None);
             rival::relay(local, None);
             Ok(is_failover(local) && link.is_answered().await)
         }
@@ -179,8 +181,24 @@ async fn may_be_open(local: &Local) -> Result<bool> {
 async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
     let status = source.call(path::MOVE_STATUS, &()).await?;
     report_later_revisions(local, &status);
+    let text = "the cluster in --follow has later revisions from a copy of this cluster, which \
+                takes writes too; decide which keeps the clients, and stop the other";
+    let has_twin = follows_twin(local, &status).await;
+    local.set_concern(Concern::Split, has_twin.then(|| text.to_owned()));
     rival::relay(local, Some(&status));
     Ok(takes_writes(local, &status))
+}
+
+/// Whether a healthy standby of this cluster's id has a revision that this cluster has not made.
+async fn follows_twin(local: &Local, status: &MoveStatusResponse) -> bool {
+    let is_ahead = || status.revision > local.revision();
+    status.phase() == MovePhase::Following
+        && status.source_cluster_id == local.cluster_id
+        && status.problem.is_empty()
+        && is_ahead()
+        // Another member may feed it, and apply sooner than this one.
+        && local.gate.pass().await.is_ok()
+        && is_ahead()
 }
 
 /// Whether the cluster with `status` takes writes, or gets them from a third one.

@@ -103,6 +103,9 @@ pub(super) async fn force(
     let is_listed = own.iter().any(|url| listed.contains(url));
     // This process accepts no connection yet, so an answer is another one's.
     let is_copy = !is_listed && survey.is_answered(&listed).await;
+    if is_copy {
+        check_copy_has_no_source(config, stores)?;
+    }
     let survivor = Survivor {
         id,
         members: &members,
@@ -140,6 +143,19 @@ pub(super) async fn force(
         );
     }
     Ok(removed)
+}
+
+/// The source cannot tell a copy from its original, and would take its writes and its cutover.
+fn check_copy_has_no_source(config: &ServerConfig, stores: &Stores) -> Result<(), StartError> {
+    let mark = stores.moving.mark();
+    if config.extended().follow.is_some() && (mark.follows() || mark.has_way_back()) {
+        let reason = "this is a copy of a member that still runs, and would act in its name on the \
+                      cluster in --follow; start the copy without that flag. If the copy is to \
+                      replace the original, stop that for good";
+        let reason = reason.to_owned();
+        return Err(StartError::NotForced { reason });
+    }
+    Ok(())
 }
 
 /// A member that `is_elsewhere` has other peer URLs in its flags than the quorum dials for it.

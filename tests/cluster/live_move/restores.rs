@@ -287,3 +287,32 @@ async fn another_put_at_the_same_revision_stops_the_following() {
     let (_etcd, quoin) = forked(&["put k lost"], &["put k later"]).await;
     problem(&quoin, "revision 7 differs").await;
 }
+
+#[tokio::test]
+async fn a_swap_that_fails_only_at_etcd_has_an_unknown_outcome() {
+    use quoin_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+    let (_etcd, quoin) = forked(&["put k v", "put z same"], &["put j v", "put z same"]).await;
+    eventually(&quoin, "get k", "v").await;
+    let swap = async |key: &'static str| {
+        let compare = vec![pb::Compare {
+            key: key.into(),
+            target_union: Some(TargetUnion::Version(1)),
+            ..Default::default()
+        }];
+        let request = Some(Request::RequestPut(put_request(key, "swapped")));
+        let (success, failure) = (vec![pb::RequestOp { request }], Vec::new());
+        let txn = pb::TxnRequest {
+            compare,
+            success,
+            failure,
+        };
+        let reply = quoin.kv(0).unwrap().txn(txn).await;
+        reply.ok().map(|it| it.into_inner().succeeded)
+    };
+    assert_eq!(swap("z").await, Some(true));
+    assert_eq!(swap("z").await, Some(false));
+    assert_eq!(swap("k").await, None);
+    // This call is retried for longer than the next comparisons take.
+    assert_eq!(swap("z").await, None);
+    problem(&quoin, "no calls to").await;
+}

@@ -109,3 +109,41 @@ async fn the_end_of_a_chain_is_not_promoted_while_the_primary_lives() {
     a.kill_all().unwrap();
     eventually(&c, "move promote --yes", "takes the writes").await;
 }
+
+/// A stopped member on a copy of the volume of `original`.
+async fn twin_of(original: &mut Cluster, flags: &[&str]) -> Cluster {
+    copy_volume(original).await;
+    let mut twin = Cluster::prepare(Options::new(1)).unwrap();
+    let copy = original.member(0).unwrap().data.with_extension("old");
+    std::fs::rename(copy, &twin.member(0).unwrap().data).unwrap();
+    twin.set_flags(0, flags).unwrap();
+    twin
+}
+
+#[tokio::test]
+async fn a_forced_copy_of_a_running_standby_refuses_its_source() {
+    let (a, mut b) = pair(Options::new(1), 1).await;
+    let mut twin = twin_of(&mut b, &["--force-new-cluster", &follow(&a)]).await;
+    twin.start_all().unwrap();
+    let refused = twin
+        .process(0)
+        .unwrap()
+        .wait_output("act in its name", moving::DEADLINE);
+    refused.await.unwrap();
+    twin.kill_all().unwrap();
+    twin.set_flags(0, &["--force-new-cluster"]).unwrap();
+    twin.start_all().unwrap();
+    eventually(&twin, "get kept --consistency=s", "2").await;
+}
+
+#[tokio::test]
+async fn a_primary_reports_that_its_standby_follows_a_copy() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut a, &[&follow(&b)]).await;
+    let mut twin = twin_of(&mut b, &[&follow(&a)]).await;
+    twin.start_all().unwrap();
+    eventually(&twin, "move cut --yes", "this cluster takes the writes").await;
+    problem(&b, "follow each other").await;
+    force(&b, Verb::Promote).await;
+    problem(&twin, "from a copy of this cluster").await;
+}

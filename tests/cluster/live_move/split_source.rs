@@ -130,7 +130,7 @@ async fn a_write_to_a_clone_of_etcd_is_not_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_clone_is_reported_without_any_call_and_avoided_until_it_stops() {
+async fn a_clone_is_reported_without_any_call_and_stays_avoided() {
     for lines in [["put k one", "put k other"], ["del kept", "del old"]] {
         let (mut etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
         let mut clone = clone_of(&mut etcd).await;
@@ -145,10 +145,16 @@ async fn a_clone_is_reported_without_any_call_and_avoided_until_it_stops() {
         eventually(&quoin, "move status", "seen current").await;
         clone.start_all().unwrap();
         problem(&quoin, &format!("no calls to {}", clone.url(0))).await;
+        ctl(&clone, "put served 1").unwrap();
         ctl(&quoin, "put served 1").unwrap();
         clone.kill_all().unwrap();
         let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
         is_well.await.unwrap();
+        // Its newest revision is equal now.
+        clone.start_all().unwrap();
+        problem(&quoin, "no calls to").await;
+        let refused = ctl(&quoin, "move rehearse").unwrap_err();
+        assert!(refused.contains("no calls to"), "{refused}");
     }
 }
 

@@ -16,7 +16,7 @@ enum Change<'a> {
 
 /// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not.
 ///
-/// Reads only the index and the records that were just applied, so it needs no thread of its own.
+/// Reads the index and at most one record for each key named, on the caller's thread.
 pub(super) fn is_missing(
     view: &ReadTransaction,
     revision: i64,
@@ -29,6 +29,12 @@ pub(super) fn is_missing(
         (Request::Txn(it), Response::ResponseTxn(done)) => of_txn(it, done),
         _ => Vec::new(),
     };
+    if let (Request::Txn(txn), Response::ResponseTxn(done)) = (request, reply)
+        && swap_succeeds(view, revision - i64::from(!changes.is_empty()), txn)
+            == Some(!done.succeeded)
+    {
+        return Ok(true);
+    }
     for (at, change) in changes.iter().enumerate() {
         match change.is_missing(view, revision) {
             Ok(true) if !changes[at + 1..].iter().any(|it| it.undoes(change)) => return Ok(true),
@@ -37,6 +43,27 @@ pub(super) fn is_missing(
         }
     }
     Ok(false)
+}
+
+/// How a compare-and-swap comes out at `revision`. One that fails at a diverged member has no write
+/// to look up, while the other members apply it. `None` for other comparisons, or without history.
+fn swap_succeeds(view: &ReadTransaction, revision: i64, txn: &pb::TxnRequest) -> Option<bool> {
+    use pb::compare::{CompareResult, CompareTarget as Target, TargetUnion as Expected};
+    txn.compare.iter().try_fold(true, |all, it| {
+        if !it.range_end.is_empty() || it.result != i32::from(CompareResult::Equal) {
+            return None;
+        }
+        let info = view.key_info(&it.key, revision).ok()?;
+        let (found, expected) = match (it.target.try_into().ok()?, it.target_union.as_ref()?) {
+            (Target::Mod, Expected::ModRevision(it)) => (info.map(|it| it.mod_revision), it),
+            (Target::Create, Expected::CreateRevision(it)) => {
+                (info.map(|it| it.create_revision), it)
+            }
+            (Target::Version, Expected::Version(it)) => (info.map(|it| it.version), it),
+            _ => return None,
+        };
+        Some(all && found.unwrap_or(0) == *expected)
+    })
 }
 
 impl Change<'_> {

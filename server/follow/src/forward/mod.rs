@@ -286,7 +286,11 @@ fn check_effect(
         .inspect_err(|error| tracing::error!(%error, revision, "cannot check a forwarded write"))
         .ok()?;
     if is_missing {
-        local.link.as_ref()?.outliers.insert(etcd, revision);
+        local
+            .link
+            .as_ref()?
+            .outliers
+            .insert_for_good(etcd, revision);
     }
     (!is_missing).then_some(())
 }

@@ -84,12 +84,17 @@ async fn check_progress(local: &Local, etcd: &Connection) -> Result<()> {
 /// anew if it starts without its volume, while the others still have everything.
 pub(super) async fn check(local: &Local, etcd: &Connection) -> Result<()> {
     let (mut verdict, link) = (check_progress(local, etcd).await, local.link()?);
-    if likeness::check(local, etcd).await? == Some(false) {
-        if likeness::is_shared_by_any(local).await? {
-            // The next session prefers that member.
-            return Err(Error::Superseded);
+    likeness::check(local, etcd).await?;
+    if let Some(revision) = link.outliers.revision_of(etcd) {
+        // A member that has only skipped a write keeps its Raft index.
+        let is_restored = matches!(check_index(local, etcd).await, Err(Error::Diverged(_)));
+        if !is_restored && !likeness::do_most_differ(local, etcd).await? {
+            // The next session prefers another member.
+            return Err(Error::TimedOut(
+                "a member of etcd that has this cluster's history",
+            ));
         }
-        let text = format!("revision {} differs", local.revision());
+        let text = format!("revision {revision} differs");
         verdict = verdict.and(Err(Error::Diverged(text)));
     }
     let may_be_alone = etcd.is_leader() && link.source.endpoints.len() > 1;

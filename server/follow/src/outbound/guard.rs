@@ -22,6 +22,8 @@ use crate::source::{Connection, fence};
 use crate::{notes::Note, session::Session};
 
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
+/// By then, `redials` has failed twice.
+const SILENCE_REPORT_MAX: Duration = Duration::from_secs(25);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
 /// Ends the mark's problem from the close of a rollback window until the leader has seen the fence.
@@ -58,9 +60,30 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
         biased;
         never = renewals.run(session) => never,
         never = rounds => never,
+        never = Box::pin(report_silence(session)) => never,
         never = Box::pin(outlook::run(session)) => never,
         never = Box::pin(lookout::run(guarding, renewals)) => never,
     }
+}
+
+/// A promotion has not fenced an etcd that is cut off, and `redials` takes some rounds to say so.
+async fn report_silence(local: &Local) -> Infallible {
+    let end = Instant::now() + SILENCE_REPORT_MAX;
+    while let Some(link) = local.link.as_ref().filter(|_| local.mark().is_promoted)
+        && !link.unreachable_time().is_zero()
+        && Instant::now() < end
+        && local.own_redial_problem().is_none()
+        && (timeout(TICK / 4, link.redial(false)).await).map_or(true, |(_, errors)| {
+            errors.iter().any(Error::is_inconclusive)
+        })
+    {
+        let text =
+            "etcd does not answer, so it may still take writes; stop it, and remove --follow";
+        local.set_concern(Concern::Silence, Some(text.to_owned()));
+        tokio::time::sleep(TICK).await;
+    }
+    local.set_concern(Concern::Silence, None);
+    std::future::pending().await
 }
 
 pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {
