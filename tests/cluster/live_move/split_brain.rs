@@ -197,6 +197,8 @@ async fn a_standby_that_could_take_no_write_says_so() {
 #[tokio::test]
 async fn a_first_primary_that_returns_after_its_heir_has_switched_over_says_so() {
     let (mut a, b) = pair(Options::new(1), 1).await;
+    // The standby makes itself known to the primary after its seed, and before it measures its lag.
+    eventually(&b, "move status", "seen current").await;
     a.kill_all().unwrap();
     force(&b, Verb::Promote).await;
     force(&standby_of(&b).await, Verb::Cut).await;

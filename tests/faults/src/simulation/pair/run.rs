@@ -111,13 +111,14 @@ impl Pair {
         self.link.quality.lock().latency_max = self.random.pick(&[1, 10, 80]).unwrap_or(1);
         self.link.quality.lock().stall = self.random.pick(&[0, 100, 250]).unwrap_or(0);
         if self.link.is_to_etcd {
+            let mut random = self.random.fork();
             if !settings.is_calm {
-                self.link.quality.lock().slow_ttls = self.random.pick(&[0, 100, 300]).unwrap_or(0);
+                self.link.quality.lock().slow_ttls = random.pick(&[0, 100, 300]).unwrap_or(0);
             }
             let reuser = Reuser {
                 shared: self.clients.shared.clone(),
                 hosts: self.worlds[FOLLOWER].around.hosts.clone(),
-                random: self.random.fork(),
+                random,
             };
             self.clients.spawn(reuser.run());
         }
