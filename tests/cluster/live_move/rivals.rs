@@ -4,7 +4,7 @@ use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
-use super::split_brain::{copy_volume, return_on_copy, standby_of};
+use super::split_brain::{copy_volume, return_on_copy, standby_of, twin_of};
 use super::support::{
     assert_same, ctl, eventually, follow, force, pair, problem, restart, wait_serving,
 };
@@ -110,20 +110,12 @@ async fn the_end_of_a_chain_is_not_promoted_while_the_primary_lives() {
     eventually(&c, "move promote --yes", "takes the writes").await;
 }
 
-/// A stopped member on a copy of the volume of `original`.
-async fn twin_of(original: &mut Cluster, flags: &[&str]) -> Cluster {
-    copy_volume(original).await;
-    let mut twin = Cluster::prepare(Options::new(1)).unwrap();
-    let copy = original.member(0).unwrap().data.with_extension("old");
-    std::fs::rename(copy, &twin.member(0).unwrap().data).unwrap();
-    twin.set_flags(0, flags).unwrap();
-    twin
-}
-
 #[tokio::test]
 async fn a_forced_copy_of_a_running_standby_refuses_its_source() {
     let (a, mut b) = pair(Options::new(1), 1).await;
-    let mut twin = twin_of(&mut b, &["--force-new-cluster", &follow(&a)]).await;
+    let mut twin = twin_of(&mut b, Options::new(1)).await;
+    twin.set_flags(0, &["--force-new-cluster", &follow(&a)])
+        .unwrap();
     twin.start_all().unwrap();
     let refused = twin
         .process(0)
@@ -140,7 +132,7 @@ async fn a_forced_copy_of_a_running_standby_refuses_its_source() {
 async fn a_primary_reports_that_its_standby_follows_a_copy() {
     let (mut a, mut b) = pair(Options::new(1), 1).await;
     restart(&mut a, &[&follow(&b)]).await;
-    let mut twin = twin_of(&mut b, &[&follow(&a)]).await;
+    let mut twin = twin_of(&mut b, Options::new(1).flags([follow(&a)])).await;
     twin.start_all().unwrap();
     eventually(&twin, "move cut --yes", "this cluster takes the writes").await;
     problem(&b, "follow each other").await;

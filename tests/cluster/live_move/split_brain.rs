@@ -27,6 +27,15 @@ pub(super) async fn copy_volume(cluster: &mut Cluster) {
     wait_serving(cluster).await;
 }
 
+/// A stopped member on a copy of the volume of `original`.
+pub(super) async fn twin_of(original: &mut Cluster, options: Options) -> Cluster {
+    copy_volume(original).await;
+    let twin = Cluster::prepare(options).unwrap();
+    let copy = original.member(0).unwrap().data.with_extension("old");
+    fs::rename(copy, &twin.member(0).unwrap().data).unwrap();
+    twin
+}
+
 fn copy_stopped_volume(cluster: &Cluster) {
     let data = &cluster.member(0).unwrap().data;
     let copied = Command::new("cp")

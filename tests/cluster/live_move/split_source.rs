@@ -6,7 +6,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
 use quoin_tests::wait;
 
-use super::split_brain::copy_volume;
+use super::split_brain::twin_of;
 use super::support::{assert_same, ctl, eventually, follow, force, pair, problem, restart};
 use crate::support::{CALM, put, put_request};
 
@@ -98,10 +98,7 @@ async fn the_half_that_the_leader_does_not_follow_gets_no_calls() {
 }
 
 async fn clone_of(etcd: &mut Cluster) -> Cluster {
-    copy_volume(etcd).await;
-    let mut clone = Cluster::prepare(as_etcd(Options::new(1))).unwrap();
-    let copy = etcd.member(0).unwrap().data.with_extension("old");
-    std::fs::rename(copy, &clone.member(0).unwrap().data).unwrap();
+    let mut clone = twin_of(etcd, as_etcd(Options::new(1))).await;
     clone.start_all().unwrap();
     // These take its Raft index beyond the original's.
     for _ in 0..30 {
