@@ -14,6 +14,7 @@ use quoin_store::mvcc::{Feed, ReadTransaction, record::Record};
 
 use crate::error::Result;
 use crate::member::Local;
+use crate::notes::Note;
 use crate::source::{Connection, path};
 
 /// A larger value is not fetched from etcd.
@@ -49,7 +50,21 @@ pub(crate) async fn check(local: &Local, etcd: &Connection) -> Result<Option<boo
     if is_alike != Some(false) {
         etcd.compared_revision.store(revision, Ordering::Relaxed);
     }
+    if compared != revision && is_alike != Some(true) {
+        Box::pin(note_hidden_difference(local, etcd, compared)).await;
+    }
     Ok(is_alike)
+}
+
+/// Keeps a difference that [`check`] would not find again after this member's restart in the
+/// status, until the preflight check has compared all keys.
+pub(crate) async fn note_hidden_difference(local: &Local, etcd: &Connection, revision: i64) {
+    let text = format!("revision {revision} differs at {}", etcd.endpoint);
+    if !Note::Difference.is_set(local)
+        && let Err(error) = Note::Difference.write(local, &text).await
+    {
+        tracing::warn!(%error, "cannot store that a member of etcd differs");
+    }
 }
 
 /// Whether most members of `etcd`'s cluster are seen to differ, and none to agree.

@@ -316,3 +316,44 @@ async fn a_swap_that_fails_only_at_etcd_has_an_unknown_outcome() {
     assert_eq!(swap("z").await, None);
     problem(&quoin, "no calls to").await;
 }
+
+#[tokio::test]
+async fn a_difference_that_a_call_has_met_is_reported_after_a_restart() {
+    use quoin_proto::etcdserverpb::{self as pb, compare, request_op::Request};
+    let txn = |compare, request| pb::TxnRequest {
+        compare,
+        success: vec![pb::RequestOp {
+            request: Some(request),
+        }],
+        failure: Vec::new(),
+    };
+    let of_values = pb::Compare {
+        key: "k".into(),
+        range_end: "k0".into(),
+        target: compare::CompareTarget::Value.into(),
+        target_union: Some(compare::TargetUnion::Value("v".into())),
+        ..Default::default()
+    };
+    let nested = txn(vec![of_values], Request::RequestPut(put_request("k", "w")));
+    let delete = pb::DeleteRangeRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    for request in [
+        Request::RequestTxn(nested),
+        Request::RequestDeleteRange(delete),
+    ] {
+        let (_etcd, mut quoin) =
+            forked(&["put k v", "put z same"], &["put j v", "put z same"]).await;
+        eventually(&quoin, "get k", "v").await;
+        quoin
+            .kv(0)
+            .unwrap()
+            .txn(txn(Vec::new(), request))
+            .await
+            .unwrap_err();
+        quoin.kill_all().unwrap();
+        quoin.start_all().unwrap();
+        problem(&quoin, "revision 8 differs at").await;
+    }
+}

@@ -7,6 +7,7 @@ use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::{self as pb, request_op};
 use quoin_proto::quoinpb::command::Request;
 use quoin_proto::raw::{self, response_op::Response};
+use quoin_state::{apply::branches_at, proposal::ApplyError};
 use quoin_store::mvcc::{Error, RangeQuery, ReadTransaction, record::Record};
 
 enum Change<'a> {
@@ -14,56 +15,49 @@ enum Change<'a> {
     Deletion(KeyRange),
 }
 
-/// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not.
-///
-/// Reads the index and at most one record for each key named, on the caller's thread.
+/// What etcd has done, by its reply.
+#[derive(Default)]
+struct Claims<'a> {
+    changes: Vec<Change<'a>>,
+    /// As from [`branches_at`].
+    branches: Vec<bool>,
+    has_made_revision: bool,
+}
+
+/// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not. Blocks.
 pub(super) fn is_missing(
     view: &ReadTransaction,
     revision: i64,
     request: &Request,
     reply: &Response,
-) -> Result<bool, Error> {
-    let changes = match (request, reply) {
-        (Request::Put(put), _) => vec![Change::Put(put)],
-        (Request::DeleteRange(it), Response::ResponseDeleteRange(done)) => of_delete(it, done),
-        (Request::Txn(it), Response::ResponseTxn(done)) => of_txn(it, done),
-        _ => Vec::new(),
-    };
-    if let (Request::Txn(txn), Response::ResponseTxn(done)) = (request, reply)
-        && swap_succeeds(view, revision - i64::from(!changes.is_empty()), txn)
-            == Some(!done.succeeded)
-    {
-        return Ok(true);
+) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+    let mut claims = Claims::default();
+    match (request, reply) {
+        (Request::Put(put), _) => claims.add_put(put),
+        (Request::DeleteRange(it), Response::ResponseDeleteRange(done)) => {
+            claims.add_delete(it, done);
+        }
+        (Request::Txn(txn), Response::ResponseTxn(done)) => {
+            claims.add_txn(txn, done);
+            // A comparison that fails only at a diverged member leaves no write to look up.
+            let before = revision - i64::from(claims.has_made_revision);
+            match branches_at(view, before.max(1), txn) {
+                Ok(own) if own != claims.branches => return Ok(true),
+                Ok(_) | Err(ApplyError::Compacted) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        _ => {}
     }
+    let changes = claims.changes;
     for (at, change) in changes.iter().enumerate() {
         match change.is_missing(view, revision) {
             Ok(true) if !changes[at + 1..].iter().any(|it| it.undoes(change)) => return Ok(true),
             Ok(_) | Err(Error::Compacted { .. }) => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(false)
-}
-
-/// How a compare-and-swap comes out at `revision`. One that fails at a diverged member has no write
-/// to look up, while the other members apply it. `None` for other comparisons, or without history.
-fn swap_succeeds(view: &ReadTransaction, revision: i64, txn: &pb::TxnRequest) -> Option<bool> {
-    use pb::compare::{CompareResult, CompareTarget as Target, TargetUnion as Expected};
-    txn.compare.iter().try_fold(true, |all, it| {
-        if !it.range_end.is_empty() || it.result != i32::from(CompareResult::Equal) {
-            return None;
-        }
-        let info = view.key_info(&it.key, revision).ok()?;
-        let (found, expected) = match (it.target.try_into().ok()?, it.target_union.as_ref()?) {
-            (Target::Mod, Expected::ModRevision(it)) => (info.map(|it| it.mod_revision), it),
-            (Target::Create, Expected::CreateRevision(it)) => {
-                (info.map(|it| it.create_revision), it)
-            }
-            (Target::Version, Expected::Version(it)) => (info.map(|it| it.version), it),
-            _ => return None,
-        };
-        Some(all && found.unwrap_or(0) == *expected)
-    })
 }
 
 impl Change<'_> {
@@ -102,28 +96,34 @@ fn is_made_by(record: &Record, put: &pb::PutRequest, revision: i64) -> bool {
         && (put.ignore_lease || record.lease() == put.lease)
 }
 
-fn of_txn<'a>(txn: &'a pb::TxnRequest, reply: &raw::TxnResponse) -> Vec<Change<'a>> {
-    use {Response as Done, request_op::Request as Asked};
-    let branch = if reply.succeeded {
-        &txn.success
-    } else {
-        &txn.failure
-    };
-    let operations = branch.iter().zip(&reply.responses);
-    let operations =
-        operations.filter_map(|(it, done)| it.request.as_ref().zip(done.response.as_ref()));
-    Vec::from_iter(operations.flat_map(|operation| match operation {
-        (Asked::RequestPut(put), _) => vec![Change::Put(put)],
-        (Asked::RequestDeleteRange(it), Done::ResponseDeleteRange(done)) => of_delete(it, done),
-        (Asked::RequestTxn(nested), Done::ResponseTxn(done)) => of_txn(nested, done),
-        _ => Vec::new(),
-    }))
-}
+impl<'a> Claims<'a> {
+    fn add_txn(&mut self, txn: &'a pb::TxnRequest, reply: &raw::TxnResponse) {
+        use {Response as Done, request_op::Request as Asked};
+        self.branches.push(reply.succeeded);
+        let branch = match reply.succeeded {
+            true => &txn.success,
+            false => &txn.failure,
+        };
+        for (asked, done) in branch.iter().zip(&reply.responses) {
+            match asked.request.as_ref().zip(done.response.as_ref()) {
+                Some((Asked::RequestPut(put), _)) => self.add_put(put),
+                Some((Asked::RequestDeleteRange(it), Done::ResponseDeleteRange(done))) => {
+                    self.add_delete(it, done);
+                }
+                Some((Asked::RequestTxn(it), Done::ResponseTxn(done))) => self.add_txn(it, done),
+                _ => {}
+            }
+        }
+    }
 
-fn of_delete(
-    request: &pb::DeleteRangeRequest,
-    reply: &raw::DeleteRangeResponse,
-) -> Vec<Change<'static>> {
-    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    Vec::from_iter((reply.deleted > 0).then_some(Change::Deletion(range)))
+    fn add_put(&mut self, put: &'a pb::PutRequest) {
+        self.changes.push(Change::Put(put));
+        self.has_made_revision = true;
+    }
+
+    fn add_delete(&mut self, request: &pb::DeleteRangeRequest, reply: &raw::DeleteRangeResponse) {
+        let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+        self.changes.push(Change::Deletion(range));
+        self.has_made_revision |= reply.deleted > 0;
+    }
 }

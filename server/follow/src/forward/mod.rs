@@ -12,6 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::blocking;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinpb::command::Request;
 use quoin_proto::{etcdserverpb as pb, quoinapipb::MovePhase, raw::response_op::Response};
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::error::{Error, Refusal};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
-use crate::{inbound::vet, vigil};
+use crate::{inbound::vet, likeness, vigil};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A call that may be repeated goes to another member of etcd after this.
@@ -237,21 +238,22 @@ impl Forwarder {
             1 if revision <= mark.cut_revision => {}
             _ => return None,
         }
-        let keys = |response| {
-            check_effect(local, etcd, revision, request, &response)?;
+        let keys = async |response| {
+            let checked = check_effect(local, etcd, revision, request.clone(), response);
+            let response = Box::pin(checked).await?;
             Some(Outcome::Keys(KeysReply {
                 response,
                 reads: None,
             }))
         };
         Some(match request {
-            Request::Put(_) => keys(Response::ResponsePut(Message::decode(reply).ok()?))?,
+            Request::Put(_) => keys(Response::ResponsePut(Message::decode(reply).ok()?)).await?,
             Request::DeleteRange(_) => {
-                keys(Response::ResponseDeleteRange(Message::decode(reply).ok()?))?
+                keys(Response::ResponseDeleteRange(Message::decode(reply).ok()?)).await?
             }
             Request::Txn(txn) => {
                 let reply = past_reads::unnest(txn, Message::decode(reply).ok()?)?;
-                keys(Response::ResponseTxn(reply))?
+                keys(Response::ResponseTxn(reply)).await?
             }
             Request::Compaction(request) => {
                 local
@@ -275,24 +277,24 @@ impl Forwarder {
 }
 
 /// `None` if this cluster's `revision` is not the one that `etcd` has made, or cannot be read.
-fn check_effect(
+async fn check_effect(
     local: &Local,
     etcd: &Connection,
     revision: i64,
-    request: &Request,
-    reply: &Response,
-) -> Option<()> {
-    let is_missing = effect::is_missing(&local.store.read(), revision, request, reply)
-        .inspect_err(|error| tracing::error!(%error, revision, "cannot check a forwarded write"))
-        .ok()?;
-    if is_missing {
-        local
-            .link
-            .as_ref()?
-            .outliers
-            .insert_for_good(etcd, revision);
+    request: Request,
+    reply: Response,
+) -> Option<Response> {
+    let view = local.store.read();
+    let check = move || (effect::is_missing(&view, revision, &request, &reply), reply);
+    match blocking::spawn(check).await.ok()? {
+        (Ok(false), reply) => return Some(reply),
+        (Ok(true), _) => {
+            local.link().ok()?.outliers.insert_for_good(etcd, revision);
+            likeness::note_hidden_difference(local, etcd, revision).await;
+        }
+        (Err(error), _) => tracing::error!(%error, revision, "cannot check a forwarded write"),
     }
-    (!is_missing).then_some(())
+    None
 }
 
 async fn is_vetted(local: &Local, etcd: &Connection) -> bool {
@@ -342,7 +344,7 @@ fn encode(request: &Request) -> Option<(&'static str, Bytes)> {
     let (path, message) = match request {
         Request::Put(put) => (path::PUT, put.encode_to_vec()),
         Request::DeleteRange(delete) => (path::DELETE, delete.encode_to_vec()),
-        Request::Txn(txn) => (path::TXN, past_reads::nest(txn.clone()).encode_to_vec()),
+        Request::Txn(txn) => (path::TXN, past_reads::nest(txn).encode_to_vec()),
         // The caller waits for the removal in this cluster.
         Request::Compaction(it) => (
             path::COMPACT,

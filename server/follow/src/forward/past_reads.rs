@@ -4,11 +4,17 @@
 //! fails for its revision, that member refuses the writes, and the others apply them (etcd issue
 //! 18667). All members run the reads of a nested transaction, so each such read gets its own.
 
+use std::borrow::Cow;
+
 use quoin_proto::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
 use quoin_proto::raw::{TxnResponse, response_op::Response};
 
 /// The transaction to send in place of `txn`.
-pub(super) fn nest(mut txn: TxnRequest) -> TxnRequest {
+pub(super) fn nest(txn: &TxnRequest) -> Cow<'_, TxnRequest> {
+    if !txn.success.iter().chain(&txn.failure).any(names_revision) {
+        return Cow::Borrowed(txn);
+    }
+    let mut txn = txn.clone();
     let operations = txn.success.iter_mut().chain(&mut txn.failure);
     for operation in operations.filter(|it| names_revision(it)) {
         let success = vec![std::mem::take(operation)];
@@ -17,7 +23,7 @@ pub(super) fn nest(mut txn: TxnRequest) -> TxnRequest {
             ..Default::default()
         }));
     }
-    txn
+    Cow::Owned(txn)
 }
 
 /// Turns etcd's `reply` into that to the client's `txn`. `None` if it has another shape.

@@ -34,7 +34,7 @@ impl Verb {
     pub(super) async fn check_hashes(&mut self) -> Result<()> {
         let local = self.local.clone();
         let _activity = local.begin("comparing hashes");
-        let (members, mut last) = (self.members_to_hash().await?, None);
+        let ((members, mut is_complete), mut last) = (self.members_to_hash().await?, None);
         let (mark, mut bumps) = (local.mark(), Vec::new());
         // Each member has at least this after a linearizable read, unless it has skipped writes.
         let known = match mark.follows() {
@@ -49,6 +49,7 @@ impl Verb {
                 .map(|it| it.member_id)
                 .find(|id| *id != member.member_id);
             if !self.protect_leases(member, other, hash_time).await? {
+                is_complete = false;
                 continue;
             }
             let _detour = match members.len() {
@@ -79,6 +80,7 @@ impl Verb {
                          lacks a part of that history; try again after the next compaction"
                     );
                     self.note(Kind::Obstacle, text);
+                    is_complete = false;
                     continue;
                 }
             };
@@ -88,6 +90,10 @@ impl Verb {
         if let Some(Hashes { revision, own, .. }) = last {
             let text = format!("keys and history are equal at revision {revision} (HashKV {own})");
             self.note(Kind::Ok, text);
+            if is_complete {
+                // The member that differed may have been removed from etcd.
+                Note::Difference.set(&local, false).await?;
+            }
         }
         Ok(())
     }
@@ -194,7 +200,7 @@ impl Verb {
     pub(super) async fn check_fenced_hashes(&mut self) -> Result<()> {
         let local = self.local.clone();
         let (_activity, mut first) = (local.begin("comparing etcd's members"), None);
-        let members = self.members_to_hash().await?;
+        let (members, _) = self.members_to_hash().await?;
         for member in members.iter().filter(|_| members.len() > 1) {
             member.revision().await?;
             let hash = hashes::ask(member, 0).await?;
@@ -218,7 +224,8 @@ impl Verb {
         self.note(Kind::Failure, text);
     }
 
-    async fn members_to_hash(&mut self) -> Result<Vec<Arc<Connection>>> {
+    /// The flag says that no voter is missing.
+    async fn members_to_hash(&mut self) -> Result<(Vec<Arc<Connection>>, bool)> {
         let local = self.local.clone();
         let link = local.link()?;
         let (mut dialled, stranger) = link.survey().await;
@@ -228,10 +235,12 @@ impl Verb {
             self.note(Kind::Obstacle, text);
         }
         if !local.mark().is_of_etcd() {
-            return Ok(vec![link.connect(Prefer::Follower).await?]);
+            return Ok((vec![link.connect(Prefer::Follower).await?], true));
         }
         let mut members = Vec::new();
-        for member in link.shared().await?.members().await? {
+        let listed = link.shared().await?.members().await?;
+        let voters_count = listed.iter().filter(|it| !it.is_learner).count();
+        for member in listed {
             let name = name_of(&member);
             match dialled.iter().position(|it| it.member_id == member.id) {
                 Some(at) => members.push(dialled.swap_remove(at).into()),
@@ -247,7 +256,8 @@ impl Verb {
         }
         // The followers show how long the leader will take.
         members.sort_by_key(|it: &Arc<Connection>| it.is_leader());
-        Ok(members)
+        let is_complete = members.len() == voters_count;
+        Ok((members, is_complete))
     }
 }
 

@@ -39,7 +39,7 @@ pub use snapshot::SmallStateError;
 pub use snapshot::applied;
 pub use state::State;
 pub use tally::Tally;
-pub use txn::read_only_txn;
+pub use txn::{branches_at, read_only_txn};
 
 #[cfg(test)]
 mod tests;

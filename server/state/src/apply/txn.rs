@@ -35,19 +35,22 @@ use crate::{
 /// Keys of a compared range that are held at a time.
 const COMPARED_KEYS_COUNT: i64 = 64;
 
-/// What comparisons and ranges read from: the state inside an entry, or a
-/// view for transactions that only read.
-trait View {
+/// What comparisons read from.
+trait Compared {
     fn key_info(&self, key: &[u8]) -> Result<Option<KeyInfo>, mvcc::Error>;
     fn key_value(&self, key: &[u8]) -> Result<Option<Bytes>, mvcc::Error>;
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error>;
+}
+
+/// What ranges read from: the state inside an entry, or a view for transactions that only read.
+trait View: Compared {
     fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error>;
     /// Newest revision before the request.
     fn revision(&self) -> i64;
     fn compact_revision(&self) -> i64;
 }
 
-impl View for WriteTransaction {
+impl Compared for WriteTransaction {
     fn key_info(&self, key: &[u8]) -> Result<Option<KeyInfo>, mvcc::Error> {
         Self::key_info(self, key)
     }
@@ -59,7 +62,9 @@ impl View for WriteTransaction {
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
         Self::range(self, query)
     }
+}
 
+impl View for WriteTransaction {
     fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error> {
         Self::scan(self, query)
     }
@@ -73,7 +78,7 @@ impl View for WriteTransaction {
     }
 }
 
-impl View for ReadTransaction {
+impl Compared for ReadTransaction {
     fn key_info(&self, key: &[u8]) -> Result<Option<KeyInfo>, mvcc::Error> {
         Self::key_info(self, key, 0)
     }
@@ -85,7 +90,9 @@ impl View for ReadTransaction {
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
         Self::range(self, query)
     }
+}
 
+impl View for ReadTransaction {
     fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error> {
         Self::scan(self, query)
     }
@@ -99,6 +106,39 @@ impl View for ReadTransaction {
     }
 }
 
+/// A view at an earlier revision.
+struct Past<'a>(&'a ReadTransaction, i64);
+
+impl Compared for Past<'_> {
+    fn key_info(&self, key: &[u8]) -> Result<Option<KeyInfo>, mvcc::Error> {
+        self.0.key_info(key, self.1)
+    }
+
+    fn key_value(&self, key: &[u8]) -> Result<Option<Bytes>, mvcc::Error> {
+        self.0.key_value(key, self.1)
+    }
+
+    fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
+        self.0.range(&RangeQuery {
+            revision: self.1,
+            ..query.clone()
+        })
+    }
+}
+
+/// Whether `request`, and then each nested transaction on its path, succeeds at `revision`.
+///
+/// # Errors
+/// The revision is compacted or in the future, or the backend failed.
+pub fn branches_at(
+    view: &ReadTransaction,
+    revision: i64,
+    request: &TxnRequest,
+) -> Result<Vec<bool>, ApplyError> {
+    assert!(revision > 0, "0 would mean the newest revision");
+    Ok(Path::choose(&Past(view, revision), request)?.taken)
+}
+
 /// Whether each transaction, in the order they are met, takes its `success`
 /// branch.
 struct Path {
@@ -109,7 +149,7 @@ struct Path {
 }
 
 impl Path {
-    fn choose(view: &impl View, request: &TxnRequest) -> Result<Self, ApplyError> {
+    fn choose(view: &impl Compared, request: &TxnRequest) -> Result<Self, ApplyError> {
         let mut path = Self {
             taken: Vec::with_capacity(1),
             next: 0,
@@ -119,7 +159,7 @@ impl Path {
         Ok(path)
     }
 
-    fn extend(&mut self, view: &impl View, request: &TxnRequest) -> Result<(), ApplyError> {
+    fn extend(&mut self, view: &impl Compared, request: &TxnRequest) -> Result<(), ApplyError> {
         let mut holds = true;
         self.compares += request.compare.len() as u64;
         for compare in &request.compare {
@@ -323,7 +363,7 @@ fn range_response(
 
 /// Evaluates one comparison. Over a range it must hold for every key; over
 /// no key at all it is evaluated once for a missing one.
-fn compare_holds(view: &impl View, compare: &Compare) -> Result<bool, ApplyError> {
+fn compare_holds(view: &impl Compared, compare: &Compare) -> Result<bool, ApplyError> {
     if compare.range_end.is_empty() {
         return compare_single(view, compare);
     }
@@ -359,7 +399,7 @@ fn compare_holds(view: &impl View, compare: &Compare) -> Result<bool, ApplyError
     }
 }
 
-fn compare_single(view: &impl View, compare: &Compare) -> Result<bool, ApplyError> {
+fn compare_single(view: &impl Compared, compare: &Compare) -> Result<bool, ApplyError> {
     match view.key_info(&compare.key).map_err(refused)? {
         Some(info) => compare_key(view, compare, &compare.key, &info),
         None => Ok(compare_missing(compare)),
@@ -367,7 +407,7 @@ fn compare_single(view: &impl View, compare: &Compare) -> Result<bool, ApplyErro
 }
 
 fn compare_key(
-    view: &impl View,
+    view: &impl Compared,
     compare: &Compare,
     key: &[u8],
     info: &KeyInfo,
