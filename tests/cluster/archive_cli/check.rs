@@ -164,3 +164,26 @@ async fn a_managed_member_whose_log_cannot_be_restored_is_not_green() {
     .await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
 }
+
+#[tokio::test]
+async fn a_bad_copy_of_the_archive_is_found_long_before_the_next_interval() {
+    for (extension, restarts) in [("db", true), ("db", false), ("seg", false)] {
+        let mut site = Site::start(Options::new(1)).await;
+        site.write(&["put a 2", "put a 3"]).await;
+        wait_gauge(&site.cluster, CHECKED_AT, |it| it > 0).await;
+        if restarts {
+            site.cluster.terminate(0).await.unwrap();
+        }
+        let object = site.objects(extension).remove(0);
+        fs::write(&object, &fs::read(&object).unwrap()[..30]).unwrap();
+        if restarts {
+            site.cluster.start_all().unwrap();
+        }
+        site.wait_logged("the archive does not restore").await;
+        wait_gauge(&site.cluster, "bases_total", |it| {
+            it == 2 - i64::from(restarts)
+        })
+        .await;
+        assert_eq!(site.json("archive extract archive a.db")["revision"], 3);
+    }
+}

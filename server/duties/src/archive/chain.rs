@@ -68,6 +68,12 @@ impl Chain {
         Ok(self.timeline.head()?.as_ref() == Some(&self.head) && self.timeline.has(&self.base)?)
     }
 
+    /// Whether this listing has the objects that were `known` with fewer bytes, as a bad copy has.
+    pub(super) fn has_shrunk_from(&self, known: &Self) -> bool {
+        self.base.rank() == known.base.rank()
+            && (self.base.bytes < known.base.bytes || self.segments_bytes < known.segments_bytes)
+    }
+
     /// Measures the base's age at the last change, so that an idle cluster writes no base.
     pub(super) fn needs_base(&self, interval: Duration) -> bool {
         let bytes_max =

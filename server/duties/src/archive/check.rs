@@ -1,9 +1,10 @@
 //! The leader reads back what an unattended restore would choose, with its present keys, and asks
 //! for a new base if that fails.
 //!
-//! A check is due at intervals, after a new base, and when the key file gains or loses a key.
+//! A check is due at intervals, after a new base, when the key file gains or loses a key, when a
+//! process first leads, and when a listing shows that objects have shrunk.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use quoin_archive::{Cause, Head, Timeline};
 use quoin_base::wall_time::SKEW_MAX;
@@ -30,7 +31,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let since = u64::try_from(archive.now().saturating_sub(checked.succeeded_at));
     let mut pause = interval.saturating_sub(since.map_or(interval, Duration::from_millis));
     let (mut ended, mut failures_count) = (Instant::now(), 0_u32);
-    if checked.is_failing {
+    if checked.is_failing || !archive.is_checked.load(Ordering::Relaxed) {
         pause = Duration::ZERO;
     }
     loop {
@@ -76,6 +77,9 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                     checked.succeeded_at = archive.now();
                 }
             }
+            archive
+                .is_checked
+                .store(!checked.is_failing, Ordering::Relaxed);
             ended = Instant::now();
         }
         checked.key = archive.key().map(|key| key.id());

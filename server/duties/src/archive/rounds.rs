@@ -37,6 +37,8 @@ struct Rounds<'a> {
     /// No survey has begun in this term.
     is_first_survey: bool,
     next_survey: Instant,
+    /// The chain that the last failed round has dropped.
+    dropped: Option<Chain>,
 }
 
 /// Runs until dropped.
@@ -46,6 +48,7 @@ pub(super) async fn run(worker: &Worker) {
         worker,
         is_first_survey: true,
         next_survey: Instant::now(),
+        dropped: None,
     };
     let (mut backoff, mut logged) = (RETRIES, None::<Instant>);
     loop {
@@ -76,7 +79,7 @@ pub(super) async fn run(worker: &Worker) {
                         "cannot archive; writes go on, and it is retried"
                     );
                 }
-                worker.chain.send_replace(None);
+                rounds.dropped = worker.chain.send_replace(None).or(rounds.dropped);
                 sleep(backoff.next_pause()).await;
             }
         }
@@ -179,7 +182,10 @@ impl Rounds<'_> {
         };
         let mut chain = Chain::new(timeline, head, *base);
         chain.extend(segments);
-        self.worker.chain.send_replace(Some(chain.clone()));
+        let known = self.worker.chain.send_replace(Some(chain.clone()));
+        if (known.or(self.dropped.take())).is_some_and(|it| chain.has_shrunk_from(&it)) {
+            self.worker.requests.lock().is_check_due = true;
+        }
         Ok(chain)
     }
 

@@ -52,6 +52,9 @@ pub struct Archive {
     pub(crate) wake: Notify,
     /// Set until this process has begun a timeline, if its history may have forked.
     pub(super) must_branch: AtomicBool,
+    /// This process has read the archive back. An earlier one may have had another URL, endpoint or
+    /// mount, so its check says nothing about this storage.
+    pub(super) is_checked: AtomicBool,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
     /// The hosts that a managed member lists; see [`quoin_archive::Timeline::last_of_site`].
@@ -75,6 +78,7 @@ impl Archive {
             backlog: Mutex::default(),
             wake: Notify::new(),
             must_branch: must_branch.into(),
+            is_checked: false.into(),
             peer_urls,
             sites: Vec::new(),
             cannot_restore: false,
