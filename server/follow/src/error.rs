@@ -35,13 +35,16 @@ pub enum Error {
     Outdated(u64),
     #[error("{endpoint}: {reason}")]
     NotSent { endpoint: String, reason: String },
-    /// The host is off, or a firewall is in the way.
+    /// The host is off, or something on the way to it has failed.
     #[error("{endpoint}: {reason}")]
     Silent { endpoint: String, reason: String },
     /// A member is there, but one side rejects the other's TLS.
     #[error("{endpoint}: {reason}")]
     Handshake { endpoint: String, reason: String },
-    #[error("{0}: it closed the connection; check the scheme, the port and --follow-cert")]
+    #[error(
+        "{0}: it closed the connection; check the scheme, the port and --follow-cert, which may be \
+         revoked or outside its dates; that member's log has the reason"
+    )]
     Closed(String),
     #[error(
         "{0}: it has this cluster's id; correct --follow, or create this cluster with another \

@@ -50,7 +50,7 @@ pub(crate) async fn check(local: &Local, etcd: &Connection) -> Result<Option<boo
     if is_alike != Some(false) {
         etcd.compared_revision.store(revision, Ordering::Relaxed);
     }
-    if compared != revision && is_alike != Some(true) {
+    if compared != revision && is_alike == Some(false) {
         Box::pin(note_hidden_difference(local, etcd, compared)).await;
     }
     Ok(is_alike)

@@ -5,7 +5,7 @@
 //! away: this member cannot tell what a quorum had acknowledged from what it had
 //! not.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_offline::identity::Ids;
@@ -17,6 +17,9 @@ use super::{
     halt::Halt, identity::Identity, start_error::StartError, stores::Stores, witness::texts,
 };
 use crate::peer::PeerNetwork;
+
+/// How long a busy original may take to answer its copy, if that has `--follow`.
+const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Refuses a directory without a member, if it has data that is set aside. The start would
 /// bootstrap an empty member.
@@ -103,8 +106,8 @@ pub(super) async fn force(
     let is_listed = own.iter().any(|url| listed.contains(url));
     // This process accepts no connection yet, so an answer is another one's.
     let is_copy = !is_listed && survey.is_answered(&listed).await;
-    if is_copy {
-        check_copy_has_no_source(config, stores)?;
+    if !is_listed && config.extended().follow.is_some() {
+        check_has_no_original(&survey, &listed, is_copy).await?;
     }
     let survivor = Survivor {
         id,
@@ -146,9 +149,18 @@ pub(super) async fn force(
 }
 
 /// The source cannot tell a copy from its original, and would take its writes and its cutover.
-fn check_copy_has_no_source(config: &ServerConfig, stores: &Stores) -> Result<(), StartError> {
-    let mark = stores.moving.mark();
-    if config.extended().follow.is_some() && (mark.follows() || mark.has_way_back()) {
+/// The phase does not matter, because the log may change it.
+async fn check_has_no_original(
+    survey: &Survey<'_>,
+    listed: &[String],
+    has_answered: bool,
+) -> Result<(), StartError> {
+    tracing::info!(limit = ?ORIGINAL_TIMEOUT, "asking whether this member runs elsewhere too");
+    let patient = Survey {
+        timeout: ORIGINAL_TIMEOUT,
+        ..*survey
+    };
+    if has_answered || patient.is_answered(listed).await {
         let reason = "this is a copy of a member that still runs, and would act in its name on the \
                       cluster in --follow; start the copy without that flag. If the copy is to \
                       replace the original, stop that for good";

@@ -30,19 +30,24 @@ impl tower_service::Service<Uri> for GrpcConnector {
     }
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
-        self.dial(|_| Ok(()))
+        self.dial(None, |_| Ok(()))
     }
 }
 
 impl GrpcConnector {
-    /// Connects, and lets `configure` set the socket's options.
+    /// Connects to `address`, or to any of the URL's. `configure` sets the socket's options.
     pub(super) fn dial(
         &self,
+        address: Option<std::net::SocketAddr>,
         configure: fn(&Socket) -> io::Result<()>,
     ) -> <Self as tower_service::Service<Uri>>::Future {
         let (url, tls) = (self.url.clone(), self.tls.clone());
         Box::pin(async move {
-            let socket = connect(&TcpDialer::default(), &url).await?;
+            let dialer = TcpDialer::default();
+            let socket = match address {
+                Some(address) => Either::Left(dialer.connect(&address.to_string()).await?),
+                None => connect(&dialer, &url).await?,
+            };
             configure(&socket)?;
             Ok(TokioIo::new(match url.is_tls() {
                 true => Either::Right(tls.connect(server_name(&url), socket).await?),

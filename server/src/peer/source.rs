@@ -1,7 +1,7 @@
 //! The sockets to the cluster that `--follow` names.
 
 use std::task::{Context, Poll};
-use std::{io, time::Duration};
+use std::{io, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
@@ -39,7 +39,7 @@ pub(crate) struct SourceDialer {
 struct Connection(Channel);
 
 /// Fails tonic's attempts to reconnect.
-struct ConnectOnce(Option<GrpcConnector>);
+struct ConnectOnce(Option<GrpcConnector>, Option<SocketAddr>);
 
 impl SourceDialer {
     pub(crate) fn credentials(config: &FollowConfig) -> Result<Credentials, LoadError> {
@@ -94,6 +94,24 @@ impl SourceDialer {
 
 impl Dial for SourceDialer {
     fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
+        self.connect_at(endpoint, None)
+    }
+
+    fn addresses(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Vec<SocketAddr>>> {
+        let url = &self.urls[endpoint];
+        Box::pin(async move {
+            Ok(match url.socket_path() {
+                Some(_) => Vec::new(),
+                None => tokio::net::lookup_host(url.address()).await?.collect(),
+            })
+        })
+    }
+
+    fn connect_at(
+        &self,
+        endpoint: usize,
+        address: Option<SocketAddr>,
+    ) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
         Box::pin(async move {
             let (connector, authority) = self.connector(endpoint, &self.grpc);
             let endpoint = Endpoint::from_shared(format!("http://{authority}"))
@@ -103,7 +121,7 @@ impl Dial for SourceDialer {
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
             let channel = endpoint
-                .connect_with_connector(ConnectOnce(Some(connector)))
+                .connect_with_connector(ConnectOnce(Some(connector), address))
                 .await;
             // tonic's own texts say only that the transport failed.
             let cause = |error| {
@@ -170,7 +188,7 @@ impl Service<Uri> for ConnectOnce {
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
         match self.0.take() {
-            Some(connector) => connector.dial(limit_delivery),
+            Some(connector) => connector.dial(self.1, limit_delivery),
             None => ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
         }
     }

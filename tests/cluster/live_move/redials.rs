@@ -133,3 +133,30 @@ async fn writes_go_on_after_the_certificate_is_rotated_to_another_user() {
     eventually(&quoin, "--user=root:secret put k after", "OK").await;
     assert_eq!(ctl(&etcd, "--user=root:secret get k").unwrap(), "k\nafter");
 }
+
+#[tokio::test]
+async fn a_promotion_reports_a_silent_etcd_before_the_redials_do() {
+    let (mut etcd, quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    etcd.process(0).unwrap().pause().unwrap();
+    problem(&quoin, "no member").await;
+    force(&quoin, Verb::Promote).await;
+    problem(&quoin, "etcd does not answer, so it may still take writes").await;
+    etcd.process(0).unwrap().resume().unwrap();
+    eventually(&etcd, "alarm list", "CORRUPT").await;
+    let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
+    is_well.await.unwrap();
+}
+
+#[tokio::test]
+async fn an_etcd_whose_name_cannot_be_resolved_does_not_pass_for_a_stopped_one() {
+    let (_etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    force(&quoin, Verb::Finish).await;
+    // The resolver refuses so long a label without asking a server.
+    restart(
+        &mut quoin,
+        &[&format!("--follow=http://{}.invalid:2379", "a".repeat(64))],
+    )
+    .await;
+    problem(&quoin, "remove the flag if that cluster is stopped").await;
+}

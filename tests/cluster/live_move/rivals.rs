@@ -139,3 +139,17 @@ async fn a_primary_reports_that_its_standby_follows_a_copy() {
     force(&b, Verb::Promote).await;
     problem(&twin, "from a copy of this cluster").await;
 }
+
+#[tokio::test]
+async fn a_forced_copy_refuses_to_follow_whatever_its_stored_phase() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    let mut twin = twin_of(&mut a, Options::new(1)).await;
+    twin.set_flags(0, &["--force-new-cluster", &follow(&b)])
+        .unwrap();
+    twin.start_all().unwrap();
+    let process = twin.process(0).unwrap();
+    process
+        .wait_output("act in its name", moving::DEADLINE)
+        .await
+        .unwrap();
+}

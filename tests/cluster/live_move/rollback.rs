@@ -243,3 +243,11 @@ async fn a_window_that_closes_without_a_fence_is_reported_until_etcd_has_one() {
     confirmed.await.unwrap();
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
 }
+
+#[tokio::test]
+async fn the_status_counts_the_bytes_for_which_etcd_has_no_room() {
+    let (_etcd, quoin) = cut(&["--quota-backend-bytes=4000000"]).await;
+    fill(&quoin, "large", 40).await;
+    // 4,000,000 bytes of values, and less than 10,000 of keys and framing.
+    problem(&quoin, "etcd may have no room for the 400").await;
+}

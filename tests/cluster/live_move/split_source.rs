@@ -143,8 +143,8 @@ async fn a_clone_is_reported_without_any_call_and_stays_avoided() {
         clone.start_all().unwrap();
         problem(&quoin, &format!("no calls to {}", clone.url(0))).await;
         ctl(&clone, "put served 1").unwrap();
-        ctl(&quoin, "put served 1").unwrap();
         clone.kill_all().unwrap();
+        ctl(&quoin, "put served 1").unwrap();
         let is_well = moving::wait_status(&quoin, "no problem", |it| it.problem.is_empty());
         is_well.await.unwrap();
         // Its newest revision is equal now.
@@ -152,6 +152,7 @@ async fn a_clone_is_reported_without_any_call_and_stays_avoided() {
         problem(&quoin, "no calls to").await;
         let refused = ctl(&quoin, "move rehearse").unwrap_err();
         assert!(refused.contains("no calls to"), "{refused}");
+        ctl(&quoin, "put served 2").unwrap();
     }
 }
 
@@ -206,4 +207,18 @@ async fn another_cluster_beside_the_source_is_reported() {
     problem(&standby, "may have later writes").await;
     let refused = ctl(&standby, "move cut --yes").unwrap_err();
     assert!(refused.contains("belongs to another cluster"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_standby_reports_a_clone_of_its_primary_but_not_a_repeated_url() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    let mut clone = twin_of(&mut a, Options::new(1)).await;
+    let all = format!("{},{},{}", follow(&a), a.url(0), clone.url(0));
+    restart(&mut b, &[&all]).await;
+    eventually(&b, "move rehearse", "keys and history are equal").await;
+    clone.start_all().unwrap();
+    eventually(&clone, "put k astray", "OK").await;
+    problem(&b, REPORT).await;
+    let refused = ctl(&b, "move cut --yes --force").unwrap_err();
+    assert!(refused.contains(REPORT), "{refused}");
 }

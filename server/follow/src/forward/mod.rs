@@ -284,9 +284,14 @@ async fn check_effect(
     request: Request,
     reply: Response,
 ) -> Option<Response> {
-    let view = local.store.read();
+    let (view, is_put) = (local.store.read(), matches!(request, Request::Put(_)));
     let check = move || (effect::is_missing(&view, revision, &request, &reply), reply);
-    match blocking::spawn(check).await.ok()? {
+    let checked = match is_put {
+        // Apply has just written the one record, so it is in memory.
+        true => check(),
+        false => blocking::spawn(check).await.ok()?,
+    };
+    match checked {
         (Ok(false), reply) => return Some(reply),
         (Ok(true), _) => {
             local.link().ok()?.outliers.insert_for_good(etcd, revision);

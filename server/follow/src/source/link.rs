@@ -1,7 +1,7 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt, StreamExt,
@@ -25,6 +25,9 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// An election holds up the reads that would prove a split.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The addresses of one name that are greeted: those of a large cluster, on IPv4 and IPv6.
+const ADDRESSES_MAX: usize = 16;
 
 /// The pause between two reads that show a member of etcd to be serving.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -182,8 +185,8 @@ impl Link {
             self.check_split(&self.connect_all().await).await?;
         }
         let mut members = self.gather(prefer, PREFERENCE_TIMEOUT).await?;
-        let checked = timeout(SPLIT_TIMEOUT, self.check_split(&members)).await;
-        checked.unwrap_or_else(|_| self.refuse_split())?;
+        let _ = timeout(SPLIT_TIMEOUT, self.split.update(members.iter().collect())).await;
+        self.refuse_split()?;
         Ok(Arc::new(members.swap_remove(0)))
     }
 
@@ -192,10 +195,33 @@ impl Link {
         Ok(Arc::new(members.swap_remove(0)))
     }
 
-    /// Fails if `members` are two clusters, or if the source was a moment ago.
-    pub(crate) async fn check_split(&self, members: &[Connection]) -> Result<()> {
-        self.split.update(members).await;
-        self.refuse_split()
+    /// Fails if `members` and their namesakes are two clusters, or if the source was a moment ago.
+    /// Returns an address of their names at which a third cluster answers.
+    pub(crate) async fn check_split(&self, members: &[Connection]) -> Result<Option<Error>> {
+        let namesakes = join_all(members.iter().map(|it| self.namesakes(it))).await;
+        let all = namesakes.iter().flatten().chain(members);
+        self.split.update(all.collect()).await;
+        self.refuse_split()?;
+        let stranger = members.iter().zip(&namesakes).find_map(|(member, all)| {
+            all.iter()
+                .find(|it| it.source.cluster_id != member.source.cluster_id)
+        });
+        Ok(stranger.map(|it| Error::OtherCluster {
+            endpoint: it.endpoint.clone(),
+            found: it.source.cluster_id,
+        }))
+    }
+
+    /// A connection to each address of `member`'s name, if that has several. A dial takes the
+    /// fastest, which may always be in the same half.
+    async fn namesakes(&self, member: &Connection) -> Vec<Connection> {
+        let position = member.position;
+        let found = self.reach(position, self.source.dial.addresses(position));
+        let addresses = found.await.ok().filter(|it| it.len() > 1);
+        let addresses = addresses.into_iter().flatten().take(ADDRESSES_MAX);
+        let greet = |it| timeout(DIAL_TIMEOUT, self.greet_at(position, Some(it)));
+        let greeted = join_all(addresses.map(greet)).await;
+        Vec::from_iter(greeted.into_iter().flatten().flatten().map(|it| it.0))
     }
 
     pub(crate) fn refuse_split(&self) -> Result<()> {
@@ -351,13 +377,15 @@ impl Link {
                 Err(error) => errors.push(error),
             }
         }
-        if let Err(split) = self.check_split(&members).await {
-            return (members, vec![split]);
-        }
+        let stranger = match self.check_split(&members).await {
+            Ok(stranger) => stranger,
+            Err(split) => return (members, vec![split]),
+        };
         if errors.len() <= count / 2 {
             // A minority may just be down. But a member that was recovered has a new cluster id.
             errors.retain(|it| matches!(it, Error::OtherCluster { .. }));
         }
+        errors.extend(stranger);
         (members, errors)
     }
 
@@ -404,10 +432,19 @@ impl Link {
 
     /// Connects to any cluster but this one. The flag says that a voter with a leader answers.
     async fn greet(&self, position: usize) -> Result<(Connection, bool)> {
+        self.greet_at(position, None).await
+    }
+
+    async fn greet_at(
+        &self,
+        position: usize,
+        address: Option<SocketAddr>,
+    ) -> Result<(Connection, bool)> {
         let wire = self
-            .reach(position, self.source.dial.connect(position))
+            .reach(position, self.source.dial.connect_at(position, address))
             .await?;
-        let endpoint = self.source.endpoints[position].clone();
+        let url = &self.source.endpoints[position];
+        let endpoint = address.map_or_else(|| url.clone(), |it| format!("{url} at {it}"));
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
             match connection.was_closed(&error) {
@@ -417,7 +454,9 @@ impl Link {
         })?;
         let header = status.header.unwrap_or_default();
         (self.greeted_revision).fetch_max(header.revision, Ordering::Relaxed);
-        (self.greeted_cluster_id).store(header.cluster_id, Ordering::Relaxed);
+        if address.is_none() {
+            (self.greeted_cluster_id).store(header.cluster_id, Ordering::Relaxed);
+        }
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);
         connection.leader_id = status.leader;
@@ -464,9 +503,7 @@ impl Link {
         position: usize,
         dial: BoxFuture<'_, std::io::Result<T>>,
     ) -> Result<T> {
-        use std::io::ErrorKind::{
-            HostUnreachable, InvalidData, NetworkUnreachable, PermissionDenied,
-        };
+        use std::io::ErrorKind::{ConnectionRefused, InvalidData, NotFound};
         let endpoint = self.source.endpoints[position].clone();
         let Ok(reached) = timeout(DIAL_TIMEOUT, dial).await else {
             let reason = format!("no answer within {DIAL_TIMEOUT:?}");
@@ -475,11 +512,11 @@ impl Link {
         reached.map_err(|error| {
             let reason = error_chain(&error);
             match error.kind() {
-                HostUnreachable | NetworkUnreachable | PermissionDenied => {
-                    Error::Silent { endpoint, reason }
-                }
+                // The host itself says that nothing serves the port or the Unix socket.
+                ConnectionRefused | NotFound => Error::NotSent { endpoint, reason },
                 InvalidData => Error::Handshake { endpoint, reason },
-                _ => Error::NotSent { endpoint, reason },
+                // A route, a proxy, the resolver or a limit of this process may be at fault.
+                _ => Error::Silent { endpoint, reason },
             }
         })
     }

@@ -86,7 +86,7 @@ impl Outliers {
                  one with `etcdctl endpoint hashkv --cluster`, save its snapshot, and replace \
                  it. If it is not named here, this cluster is its copy: first point the clients \
                  at the others, and later start again from empty data directories. If all are \
-                 equal, restart the named member of this cluster"
+                 equal, restart the named member of this cluster, and run `quoinctl move rehearse`"
             )
         })
     }

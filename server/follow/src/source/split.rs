@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use quoin_proto::etcdserverpb::StatusResponse;
 use tokio::time::Instant;
 
-use super::connection::Connection;
+use super::{calls::path, connection::Connection};
 use crate::error::{Error, Result};
 
 /// A proof outlasts a redial that meets an election in one half.
@@ -23,7 +24,7 @@ impl Proof {
         self.0.lock().is_some()
     }
 
-    pub(super) async fn update(&self, members: &[Connection]) {
+    pub(super) async fn update(&self, members: Vec<&Connection>) {
         if let Some(endpoints) = find(members).await {
             *self.0.lock() = Some((endpoints, Instant::now()));
         }
@@ -40,14 +41,14 @@ impl Proof {
     }
 }
 
-/// Names two `members` that are proven to be apart. Makes no call if all have named one leader.
-async fn find(members: &[Connection]) -> Option<String> {
-    let mut led = Vec::from_iter(members.iter().filter(|it| it.leader_id != 0));
+/// Names two `members` that are proven to be apart. Makes no call for distinct members that have
+/// named one leader.
+async fn find(members: Vec<&Connection>) -> Option<String> {
+    let mut led = Vec::from_iter(members.into_iter().filter(|it| it.leader_id != 0));
     led.sort_by_key(|it| it.position);
     for (at, one) in led.iter().enumerate() {
         for other in &led[at + 1..] {
             if one.source.cluster_id == other.source.cluster_id
-                && one.leader_id != other.leader_id
                 && matches!(Box::pin(are_apart(one, other)).await, Ok(true))
             {
                 return Some(format!("{} and {}", one.endpoint, other.endpoint));
@@ -91,8 +92,36 @@ impl Connection {
     }
 }
 
-/// In one cluster, no other leader has a quorum between two moments at which the same one has it.
 async fn are_apart(one: &Connection, other: &Connection) -> Result<bool> {
+    if one.leader_id != other.leader_id {
+        return have_two_leaders(one, other).await;
+    }
+    // `likeness` tells which of etcd's endpoints is the clone, so that the other stays in use.
+    let is_judged = one.is_etcd() && other.is_etcd();
+    Ok(one.member_id == other.member_id && !is_judged && are_clones(one, other).await?)
+}
+
+/// The term, the applied index and the revision of one process only grow.
+async fn are_clones(one: &Connection, other: &Connection) -> Result<bool> {
+    let mut seen = Vec::new();
+    for member in [one, other, one] {
+        let status: StatusResponse = member.call(path::STATUS, &()).await?;
+        let header = status.header.unwrap_or_default();
+        // A proxy may pass each call to another member.
+        if header.member_id != one.member_id {
+            return Ok(false);
+        }
+        seen.push([
+            status.raft_term,
+            status.raft_applied_index,
+            header.revision.unsigned_abs(),
+        ]);
+    }
+    Ok((0..3).any(|figure| !seen.is_sorted_by_key(|it| it[figure])))
+}
+
+/// In one cluster, no other leader has a quorum between two moments at which the same one has it.
+async fn have_two_leaders(one: &Connection, other: &Connection) -> Result<bool> {
     let before = one.confirmed_status().await?;
     let between = other.confirmed_status().await?.leader;
     if before.leader == 0 || [0, before.leader].contains(&between) {

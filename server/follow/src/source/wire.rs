@@ -1,6 +1,6 @@
 //! The transport to the source: sockets in a real member, and function calls in a simulation.
 
-use std::{fmt::Debug, io, sync::Arc, time::Duration};
+use std::{fmt::Debug, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{future::BoxFuture, stream::BoxStream};
@@ -21,6 +21,20 @@ pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub trait Dial: Debug + Send + Sync {
     /// Opens a connection.
     fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>>;
+
+    /// The addresses of the endpoint's name; empty if the transport has none.
+    fn addresses(&self, _endpoint: usize) -> BoxFuture<'_, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Opens a connection to one of [`Self::addresses`], or with `None` to any.
+    fn connect_at(
+        &self,
+        endpoint: usize,
+        _address: Option<SocketAddr>,
+    ) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
+        self.connect(endpoint)
+    }
 
     /// The body of `/metrics`.
     fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>>;

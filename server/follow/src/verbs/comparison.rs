@@ -229,7 +229,9 @@ impl Verb {
         let local = self.local.clone();
         let link = local.link()?;
         let (mut dialled, stranger) = link.survey().await;
-        link.check_split(&dialled).await?;
+        if let Some(namesake) = link.check_split(&dialled).await? {
+            self.note(Kind::Obstacle, format!("{namesake}; {STRANGER_ADVICE}"));
+        }
         if let Some(endpoint) = stranger {
             let text = format!("{endpoint} belongs to another cluster; {STRANGER_ADVICE}");
             self.note(Kind::Obstacle, text);
@@ -250,7 +252,10 @@ impl Verb {
                 ),
                 None => self.note(
                     Kind::Obstacle,
-                    format!("{name} is down or missing from --follow, so its hash is unknown"),
+                    format!(
+                        "{name} is down or missing from --follow, so its hash is unknown; each \
+                         member needs a URL of its own there"
+                    ),
                 ),
             }
         }
