@@ -238,6 +238,28 @@ impl Timeline {
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn outlive_others(&self) -> Result<Vec<String>, Error> {
+        self.outlive_except(|_| Ok(false))
+    }
+
+    /// Whether this timeline began, and had its last upload, before `later` began.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_ended_before(&self, later: &Self) -> Result<bool, Error> {
+        let are_older = |all: Vec<crate::Object>| all.iter().all(|it| it.time < later.began());
+        Ok(self.began() < later.began()
+            && are_older(self.bases()?)
+            && are_older(self.segments(Position::default(), Position::MAX)?))
+    }
+
+    /// Like [`Self::outlive_others`], but leaves out a timeline that has moved and `is_spared`.
+    ///
+    /// # Errors
+    /// The storage failed, or a format is a later one.
+    pub fn outlive_except(
+        &self,
+        mut is_spared: impl FnMut(&Self) -> Result<bool, Error>,
+    ) -> Result<Vec<String>, Error> {
         let mut others = self.others()?.peekable();
         if others.peek().is_none() {
             return Ok(Vec::new());
@@ -250,7 +272,7 @@ impl Timeline {
                 // The folder may be in cold storage, where its names can still be listed.
                 _ => other.listed_end(outlived.get(other.id()).copied().unwrap_or_default())?,
             };
-            if outlived.get(other.id()) < Some(&end) {
+            if outlived.get(other.id()) < Some(&end) && !is_spared(&other)? {
                 outlived.insert(other.id().to_owned(), end);
                 moved.push(other.id().to_owned());
             }

@@ -5,6 +5,7 @@ use std::fs;
 use quoin_tests::{cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
+use super::ownership::production;
 
 const CHECKED_AT: &str = "check_last_success_timestamp_seconds";
 
@@ -186,4 +187,47 @@ async fn a_bad_copy_of_the_archive_is_found_long_before_the_next_interval() {
         .await;
         assert_eq!(site.json("archive extract archive a.db")["revision"], 3);
     }
+}
+
+#[tokio::test]
+async fn a_moved_archive_is_unchecked_until_it_is_read_there() {
+    let mut site = Site::start(Options::new(1)).await;
+    wait_gauge(&site.cluster, CHECKED_AT, |it| it > 0).await;
+    site.cluster.terminate(0).await.unwrap();
+    fs::rename(site.path("archive"), site.path("moved")).unwrap();
+    let moved = format!("--archive=file://{}", site.path("moved").display());
+    site.cluster
+        .set_flags(0, &[&moved, "--archive-check-rate=1"])
+        .unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.write(&["put a 2"]).await;
+    wait_gauge(&site.cluster, CHECKED_AT, |it| it == 0).await;
+}
+
+#[tokio::test]
+async fn a_timeline_that_returns_after_an_empty_start_is_no_copy() {
+    let mut site = production().await;
+    let old = site.wait_roles(&["owner"]).await.remove(0);
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("aside")).unwrap();
+    fs::create_dir(site.path("archive")).unwrap();
+    site.lose_disk();
+    site.cluster.wait_ready().await.unwrap();
+    wait_gauge(
+        &site.cluster,
+        "check_last_success_timestamp_seconds",
+        |it| it > 0,
+    )
+    .await;
+    fs::rename(
+        site.path("aside").join(&old),
+        site.path("archive").join(&old),
+    )
+    .unwrap();
+    site.wait_logged("an older timeline has appeared").await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    let new = site.wait_roles(&["rival", "owner"]).await.remove(1);
+    site.run(&format!("archive take-over archive --timeline={new}"), 0);
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
 }

@@ -36,7 +36,7 @@ impl Site {
         listed.await.unwrap()
     }
 
-    fn lose_disk(&mut self) {
+    pub(super) fn lose_disk(&mut self) {
         self.cluster.kill_all().unwrap();
         fs::remove_dir_all(&self.cluster.member(0).unwrap().data).unwrap();
         self.cluster.start_all().unwrap();
@@ -477,7 +477,7 @@ async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
     .await;
     let (owner, stray) = (
         site.path("archive/owner.json"),
-        "20261228T120501.507Z-8898e7ef",
+        "20991228T120501.507Z-8898e7ef",
     );
     let id = site.wait_roles(&["owner"]).await.remove(0);
     let outlived = site.head().with_file_name("outlived.json");

@@ -27,6 +27,15 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         return;
     };
     let mut checked: Checked = member.note(timeline.id());
+    let place = format!(
+        "{:x}",
+        crc32fast::hash(archive.config.url.to_string().as_bytes())
+    );
+    if (checked.subject.rsplit_once(" at ")).is_some_and(|(_, checked)| checked != place) {
+        // The operator has moved the archive, and nothing has read it there.
+        checked.succeeded_at = 0;
+        let _ = member.publish(timeline.id(), &checked).await;
+    }
     // A success in the future is from a wrong clock, and postpones nothing.
     let since = u64::try_from(archive.now().saturating_sub(checked.succeeded_at));
     let mut pause = interval.saturating_sub(since.map_or(interval, Duration::from_millis));
@@ -39,7 +48,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         let standing: Standing = member.note(timeline.id());
         let keys = archive.key().map(|keys| keys.fingerprint()).unwrap_or(0);
         let subject = format!(
-            "{} {keys:x} {}",
+            "{} {keys:x} {} at {place}",
             timeline.name_of(&chain.base),
             standing.is_owner()
         );

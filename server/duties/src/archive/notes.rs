@@ -19,7 +19,7 @@ pub(super) trait Note: Default + PartialEq + Serialize + DeserializeOwned {
 pub(super) struct Checked {
     /// The time of the last success, in milliseconds since 1970; 0 before the first.
     pub(super) succeeded_at: i64,
-    /// Describes the base and the keys of the last check.
+    /// Describes the base, the keys and the URL of the last check.
     pub(super) subject: String,
     /// The id of the key with which that leader seals.
     pub(super) key: Option<String>,

@@ -2,7 +2,7 @@
 //!
 //! A cluster that is not the owner still archives into its own timeline, and raises an alert.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
@@ -29,6 +29,8 @@ struct Memory {
     owner: Owner,
     /// The looks in a row that have found the same heir.
     heir_looks_count: u32,
+    /// The older timelines that have appeared, and whether each had a base.
+    surfaced: BTreeSet<(String, bool)>,
 }
 
 impl Memory {
@@ -142,7 +144,7 @@ async fn look(
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner {
                 memory.lock().update(&mut owner, recorded.is_some());
-                timeline.outlive_others()?
+                outlive(&worker, &timeline, &owner, &mut memory.lock())?
             } else {
                 Vec::new()
             };
@@ -167,6 +169,36 @@ async fn look(
             })
         })
         .await
+}
+
+/// Makes the other timelines copies, and returns those that have moved. An older one that appears
+/// only now stays a rival, because this cluster may have started from a partial archive. Blocks.
+fn outlive(
+    worker: &Worker,
+    own: &Timeline,
+    owner: &Owner,
+    memory: &mut Memory,
+) -> Result<Vec<String>, Error> {
+    let has_looked = worker.member.note::<Standing>(own.id()).is_owner();
+    Ok(own.outlive_except(|other| {
+        let id = other.id().to_owned();
+        let mut has_surfaced =
+            has_looked && !owner.line.contains(&id) && other.has_ended_before(own)?;
+        for former in owner.line.iter().filter(|it| *it != own.id()) {
+            // That owner has known it for a copy. Its record may be in cold storage.
+            let former = Timeline::new(Arc::clone(&worker.archive.target.storage), former);
+            has_surfaced = has_surfaced && !former.outlived().is_ok_and(|it| it.contains_key(&id));
+        }
+        if has_surfaced && memory.surfaced.insert((id, !other.bases()?.is_empty())) {
+            tracing::warn!(
+                other = other.id(),
+                "an older timeline has appeared, and may have data that this cluster lacks; if \
+                 `quoinctl archive list` calls it a rival, choose with `quoinctl archive take-over`"
+            );
+            worker.requests.lock().is_check_due = true;
+        }
+        Ok(has_surfaced)
+    })?)
 }
 
 /// The recorded owner, and the owner that a restore would presume with or without it. Blocks.

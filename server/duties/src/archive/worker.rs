@@ -52,7 +52,7 @@ pub(super) struct Requests {
     pub(super) start: Option<Position>,
     /// The check's request, which is void once the chain has another base.
     pub(super) repair: Option<(Rank, Repair)>,
-    /// The owner cannot be read, or objects have shrunk, so the last check may no longer hold.
+    /// Another task has seen a change in the storage, so the last check may no longer hold.
     pub(super) is_check_due: bool,
     /// This leader has begun its timeline, which so has no objects of another process.
     pub(super) has_begun: bool,
