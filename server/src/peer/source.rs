@@ -1,7 +1,8 @@
 //! The sockets to the cluster that `--follow` names.
 
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::task::{Context, Poll};
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
@@ -102,7 +103,10 @@ impl Dial for SourceDialer {
         Box::pin(async move {
             Ok(match url.socket_path() {
                 Some(_) => Vec::new(),
-                None => tokio::net::lookup_host(url.address()).await?.collect(),
+                None => tokio::net::lookup_host(url.address())
+                    .await?
+                    .filter(exists)
+                    .collect(),
             })
         })
     }
@@ -192,6 +196,11 @@ impl Service<Uri> for ConnectOnce {
             None => ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
         }
     }
+}
+
+/// `localhost` has the address `::1` also on a host without IPv6, where nothing can run on it.
+fn exists(address: &SocketAddr) -> bool {
+    address.ip() != Ipv6Addr::LOCALHOST || UdpSocket::bind((address.ip(), 0)).is_ok()
 }
 
 /// See [`quoin_follow::DELIVERY_TIMEOUT`]. Other systems can only drop the bytes at a close.

@@ -160,3 +160,20 @@ async fn an_etcd_whose_name_cannot_be_resolved_does_not_pass_for_a_stopped_one()
     .await;
     problem(&quoin, "remove the flag if that cluster is stopped").await;
 }
+
+#[tokio::test]
+async fn a_standby_is_not_promoted_while_only_new_connections_fail() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("socket");
+    let url = format!("unix://{}", socket.display());
+    let listen = format!("--listen-client-urls={},{url}", a.url(0));
+    restart(&mut a, &[&listen]).await;
+    restart(&mut b, &[&format!("--follow={url}")]).await;
+    eventually(&b, "move status", "seen current").await;
+    fs::remove_file(socket).unwrap();
+    let refused = ctl(&b, "move promote --yes").unwrap_err();
+    assert!(refused.contains("open connection"), "{refused}");
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+}

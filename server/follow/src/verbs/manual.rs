@@ -5,7 +5,7 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
 use quoin_state::cluster::{ArchiveMark, archive_note, archive_note::Standing};
 use quoin_state::moving::{MoveStep, PROMOTION_BUMP, PROMOTION_BUMP_MAX};
 use quoin_store::etcd_file::Provenance;
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, Instant, timeout, timeout_at};
 
 use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
@@ -29,17 +29,12 @@ impl Verb {
         let local = self.local.clone();
         // A promotion would fence or depose only one half.
         local.link.iter().try_for_each(Link::refuse_split)?;
-        if local.is_following_well()
-            && let Ok(link) = local.link()
-            && let Ok(source) = link.connect_to_any_half(Prefer::Leader).await
-            && source.revision().await.is_ok()
-        {
+        if let Some(place) = self.find_live_source().await {
             self.note(
                 Kind::Failure,
                 format!(
-                    "the source answers at {}; `quoinctl move cut` loses nothing. If that \
-                     fails, stop the source and repeat this command",
-                    source.endpoint
+                    "the source answers {place}; `quoinctl move cut` loses nothing. If that \
+                     fails, stop the source and repeat this command"
                 ),
             );
             return Ok(());
@@ -104,6 +99,27 @@ impl Verb {
             );
         }
         Ok(())
+    }
+
+    /// Where a source answers that this cluster follows well. The leader's open stream can outlive
+    /// the way for new connections.
+    async fn find_live_source(&self) -> Option<String> {
+        let (local, began) = (&self.local, Instant::now());
+        let link = local.link.as_ref().filter(|_| local.is_following_well())?;
+        if let Ok(source) = link.connect_to_any_half(Prefer::Leader).await
+            && source.revision().await.is_ok()
+        {
+            return Some(format!("at {}", source.endpoint));
+        }
+        let mut figures = local.figures.subscribe();
+        let news = figures.wait_for(|it| it.current_at > Some(began) || !it.problem.is_empty());
+        let news = timeout_at(began + SUCCESSOR_TIMEOUT, news)
+            .await
+            .ok()?
+            .ok()?;
+        news.problem
+            .is_empty()
+            .then(|| "on the leader's open connection".to_owned())
     }
 
     /// Whether this cluster has left the history of a source that itself follows well.

@@ -1,5 +1,7 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
+mod addresses;
+
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -25,9 +27,6 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// An election holds up the reads that would prove a split.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The addresses of one name that are greeted: those of a large cluster, on IPv4 and IPv6.
-const ADDRESSES_MAX: usize = 16;
 
 /// The pause between two reads that show a member of etcd to be serving.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -212,18 +211,6 @@ impl Link {
         }))
     }
 
-    /// A connection to each address of `member`'s name, if that has several. A dial takes the
-    /// fastest, which may always be in the same half.
-    async fn namesakes(&self, member: &Connection) -> Vec<Connection> {
-        let position = member.position;
-        let found = self.reach(position, self.source.dial.addresses(position));
-        let addresses = found.await.ok().filter(|it| it.len() > 1);
-        let addresses = addresses.into_iter().flatten().take(ADDRESSES_MAX);
-        let greet = |it| timeout(DIAL_TIMEOUT, self.greet_at(position, Some(it)));
-        let greeted = join_all(addresses.map(greet)).await;
-        Vec::from_iter(greeted.into_iter().flatten().flatten().map(|it| it.0))
-    }
-
     pub(crate) fn refuse_split(&self) -> Result<()> {
         self.split.refuse_if_recent()
     }
@@ -396,7 +383,8 @@ impl Link {
     }
 
     fn dial_at(&self, position: usize) -> BoxFuture<'_, (usize, Result<Connection>)> {
-        async move { (position, self.dial(position).await) }.boxed()
+        let dialled = self.at_any_address(position, move |address| self.dial(position, address));
+        dialled.map(move |it| (position, it)).boxed()
     }
 
     pub(crate) async fn metrics(&self, position: usize) -> Result<String> {
@@ -432,7 +420,19 @@ impl Link {
 
     /// Connects to any cluster but this one. The flag says that a voter with a leader answers.
     async fn greet(&self, position: usize) -> Result<(Connection, bool)> {
-        self.greet_at(position, None).await
+        self.at_any_address(position, |address| self.meet(position, address))
+            .await
+    }
+
+    /// Greets, and remembers which cluster has answered.
+    async fn meet(
+        &self,
+        position: usize,
+        address: Option<SocketAddr>,
+    ) -> Result<(Connection, bool)> {
+        let greeted = self.greet_at(position, address).await?;
+        (self.greeted_cluster_id).store(greeted.0.source.cluster_id, Ordering::Relaxed);
+        Ok(greeted)
     }
 
     async fn greet_at(
@@ -443,8 +443,7 @@ impl Link {
         let wire = self
             .reach(position, self.source.dial.connect_at(position, address))
             .await?;
-        let url = &self.source.endpoints[position];
-        let endpoint = address.map_or_else(|| url.clone(), |it| format!("{url} at {it}"));
+        let endpoint = self.source.endpoints[position].clone();
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
             match connection.was_closed(&error) {
@@ -454,9 +453,6 @@ impl Link {
         })?;
         let header = status.header.unwrap_or_default();
         (self.greeted_revision).fetch_max(header.revision, Ordering::Relaxed);
-        if address.is_none() {
-            (self.greeted_cluster_id).store(header.cluster_id, Ordering::Relaxed);
-        }
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);
         connection.leader_id = status.leader;
@@ -467,8 +463,8 @@ impl Link {
         Ok((connection, !status.is_learner && status.leader != 0))
     }
 
-    async fn dial(&self, position: usize) -> Result<Connection> {
-        let (mut connection, serves) = self.greet(position).await?;
+    async fn dial(&self, position: usize, address: Option<SocketAddr>) -> Result<Connection> {
+        let (mut connection, serves) = self.meet(position, address).await?;
         if !self.is_source(&connection) {
             return Err(Error::OtherCluster {
                 endpoint: connection.endpoint,
