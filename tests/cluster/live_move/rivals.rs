@@ -101,8 +101,11 @@ async fn the_end_of_a_chain_is_not_promoted_while_the_primary_lives() {
     let c = standby_of(&b).await;
     ctl(&a, "put later 1").unwrap();
     assert_same(&a, &c).await;
+    // If the middle caught up before the end reconnects, their histories would be equal again.
+    a.kill_all().unwrap();
     return_on_copy(&mut b);
     problem(&c, "another history").await;
+    a.start_all().unwrap();
     eventually(&b, "move status", "seen current").await;
     let refused = ctl(&c, "move promote --yes").unwrap_err();
     assert!(refused.contains("would split the brain"), "{refused}");
