@@ -7,7 +7,8 @@ use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::{self as pb, request_op};
 use quoin_proto::quoinpb::command::Request;
 use quoin_proto::raw::{self, response_op::Response};
-use quoin_state::{apply::branches_at, proposal::ApplyError};
+use quoin_state::apply::{LONG_READ_KEYS_COUNT, branches_at, is_long_txn};
+use quoin_state::{proposal::ApplyError, replica::Replica};
 use quoin_store::mvcc::{Error, RangeQuery, ReadTransaction, record::Record};
 
 enum Change<'a> {
@@ -22,6 +23,17 @@ struct Claims<'a> {
     /// As from [`branches_at`].
     branches: Vec<bool>,
     has_made_revision: bool,
+}
+
+/// Whether the check needs a thread of its own, by the measure of a client's reads.
+pub(super) fn is_long(replica: &Replica, request: &Request) -> bool {
+    match request {
+        Request::Txn(txn) => is_long_txn(txn, &replica.store, &replica.lessor),
+        Request::DeleteRange(it) => {
+            !it.range_end.is_empty() && replica.store.indexed_keys_count() >= LONG_READ_KEYS_COUNT
+        }
+        _ => false,
+    }
 }
 
 /// Whether `view` at `revision` contradicts etcd's `reply`. A compacted revision does not. Blocks.

@@ -284,12 +284,11 @@ async fn check_effect(
     request: Request,
     reply: Response,
 ) -> Option<Response> {
-    let (view, is_put) = (local.store.read(), matches!(request, Request::Put(_)));
+    let (view, is_long) = (local.store.read(), effect::is_long(local, &request));
     let check = move || (effect::is_missing(&view, revision, &request, &reply), reply);
-    let checked = match is_put {
-        // Apply has just written the one record, so it is in memory.
-        true => check(),
-        false => blocking::spawn(check).await.ok()?,
+    let checked = match is_long {
+        false => check(),
+        true => blocking::spawn(check).await.ok()?,
     };
     match checked {
         (Ok(false), reply) => return Some(reply),
