@@ -180,6 +180,12 @@ pub enum StopReason {
         /// This member's history lacks the voters by which the leader's cluster has grown.
         is_minority: bool,
     },
+    /// The directory is new, and a peer knows that this member has run.
+    #[error("member {member_id:x} has already been bootstrapped")]
+    DataLost {
+        /// This member.
+        member_id: u64,
+    },
     /// This process runs on a copy of a running member's data.
     #[error("another process with this member's id answers at its peer URL {peer_urls}")]
     Cloned {

@@ -10,6 +10,12 @@ pub trait Witness: std::fmt::Debug + Send + Sync + 'static {
     /// Whether the applied state proves that a peer's [`Self::point`] is of another history.
     fn is_forked(&self, point: &[u8]) -> bool;
 
+    /// Whether the applied state shows that `member` has followed a leader, or has been one.
+    fn has_run(&self, member: u64) -> bool;
+
+    /// Whether a start on an empty directory could give this member the same id again.
+    fn has_derived_id(&self) -> bool;
+
     /// Whether this process advertises one of `peer_urls`.
     fn advertises(&self, peer_urls: &[String]) -> bool;
 

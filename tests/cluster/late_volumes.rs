@@ -166,6 +166,48 @@ async fn a_volume_that_was_bootstrapped_again_proves_no_recovery_complete() {
 }
 
 #[tokio::test]
+async fn an_empty_founder_that_starts_first_elects_no_member_that_is_behind() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    let (current, behind, emptied) = (0, 1, 2);
+    let data = cluster.member(emptied).unwrap().data.clone();
+    put(&cluster, behind, "key", "old").await;
+    cluster.terminate(behind).await.unwrap();
+    put(&cluster, current, "key", "last").await;
+    cluster.kill_all().unwrap();
+    swap(&data);
+    cluster.start_member(emptied).unwrap();
+    let has_asked = || data.join("member/identity.json").exists();
+    let founded = wait::until_true("a new identity", wait::DEADLINE, has_asked);
+    founded.await.unwrap();
+    cluster.start_member(behind).unwrap();
+    let ended = cluster.process(emptied).unwrap().wait_ended(wait::DEADLINE);
+    assert_eq!(ended.await.unwrap().code(), Some(1));
+    cluster.kill_all().unwrap();
+    assert_refused(&mut cluster, emptied, &["has already been bootstrapped"]).await;
+    swap(&data);
+    start(&mut cluster, &[emptied, behind]).await;
+    assert_eq!(get(&cluster, behind, "key").await.unwrap(), "last");
+}
+
+#[tokio::test]
+async fn a_founder_of_which_no_peer_has_heard_waits_for_a_leader() {
+    let mut cluster = Cluster::prepare(Options::new(3).flags(QUICK)).unwrap();
+    start(&mut cluster, &[0, 1]).await;
+    put(&cluster, 0, "key", "good").await;
+    cluster.kill_all().unwrap();
+    cluster.start_member(1).unwrap();
+    for _ in 0..2 {
+        cluster.start_member(2).unwrap();
+        let process = cluster.process(2).unwrap();
+        let waits = process.wait_output("votes only after a leader", wait::DEADLINE);
+        waits.await.unwrap();
+        cluster.kill(2).unwrap();
+    }
+    start(&mut cluster, &[2, 0]).await;
+    assert_eq!(get(&cluster, 2, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
 async fn a_survivor_halts_beside_a_cluster_that_was_bootstrapped_again_and_has_purged_its_log() {
     meet_second_bootstrap(1, 200).await;
 }

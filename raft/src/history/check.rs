@@ -11,6 +11,7 @@ use quoin_failpoint::planted;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use super::amnesia::Amnesia;
 use super::forks::{Forks, outvotes};
 use super::terms::AppliedTerms;
 use crate::config::Config;
@@ -47,6 +48,7 @@ fn reaches(last: Option<LogId>, id: LogId) -> bool {
 /// This member's side of every comparison.
 pub(crate) struct History {
     member_id: u64,
+    pub(crate) amnesia: Amnesia,
     log: LogStore,
     applied: Arc<AppliedTerms>,
     witness: Option<Arc<dyn Witness>>,
@@ -71,6 +73,7 @@ impl History {
         Self {
             member_id: config.member_id,
             start_term: log.latest_term(),
+            amnesia: Amnesia::new(config, log.clone()),
             log,
             applied,
             witness: config.witness.clone(),
@@ -104,6 +107,7 @@ impl History {
     /// This member's claim, without checksums.
     pub(crate) fn claim(&self) -> Claim {
         let point = self.witness.as_ref().map(|witness| witness.point());
+        let voters = self.side.voters();
         Claim {
             term: self.term(),
             is_leader: self.side.leadership().borrow().leader == Some(self.member_id),
@@ -111,8 +115,13 @@ impl History {
             last: self.log.last_id(),
             checksums: [0; 2],
             point: point.unwrap_or_default(),
-            voters: self.side.voters(),
+            started: BTreeSet::from_iter(voters.iter().copied().filter(|id| self.has_run(*id))),
+            voters,
         }
+    }
+
+    fn has_run(&self, member: u64) -> bool {
+        self.witness.as_ref().is_some_and(|it| it.has_run(member))
     }
 
     /// The same with checksums, for which it may read the disk.
@@ -259,6 +268,12 @@ impl History {
         self.side.forks().note_voters(peer, claim.voters.clone());
         self.settle(peer, claim.is_leader, is_forked)?;
         self.side.forks().clear(peer);
+        // A member stores its leader's vote before it publishes itself.
+        let own = self.member_id;
+        if claim.started.contains(&own) && self.amnesia.is_possible() && !self.has_run(own) {
+            self.has_stopped.store(true, Ordering::Relaxed);
+            self.side.stop(StopReason::DataLost { member_id: own });
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 //! in a healthy cluster. Forked members refuse each other. A member stops when it meets a leader
 //! that leaves its own side no quorum.
 
+mod amnesia;
 mod check;
 mod forks;
 mod terms;

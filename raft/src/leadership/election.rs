@@ -21,7 +21,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::core::Core;
-use crate::protocol::types::Vote;
+use crate::protocol::types::{FOUNDING_TERM, Vote};
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, LinkError};
 
@@ -193,8 +193,6 @@ async fn leader_gone<S: StateMachine>(core: &Core<S>, leader: Option<u64>) {
 
 /// The longest election, in election timeouts.
 pub(crate) const ELECTION_TIMEOUTS_MAX: u32 = 30;
-/// Each founder votes for itself in this term, which therefore has no winner as a rule.
-const FOUNDING_TERM: u64 = 1;
 /// Elections without a winner that prolong the next one.
 const FAILURES_MAX: u64 = 5;
 /// Election timeouts after which a campaign slows down.

@@ -55,6 +55,10 @@ impl Reader {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     pub(crate) fn byte(&mut self) -> Result<u8, CodecError> {
         self.bytes.try_get_u8().map_err(|_| CodecError::Short)
     }

@@ -40,6 +40,20 @@ pub(crate) struct Claim {
     pub(crate) point: Bytes,
     /// The voters of its newest membership.
     pub(crate) voters: BTreeSet<u64>,
+    /// Those of them that it knows to have run. Releases before 0.12.11 name none.
+    pub(crate) started: BTreeSet<u64>,
+}
+
+fn put_ids(out: &mut BytesMut, ids: &BTreeSet<u64>) {
+    let count = u8::try_from(ids.len()).unwrap_or(u8::MAX);
+    out.put_u8(count);
+    for id in ids.iter().take(count.into()) {
+        out.put_u64_le(*id);
+    }
+}
+
+fn take_ids(reader: &mut Reader) -> Result<BTreeSet<u64>, CodecError> {
+    (0..reader.byte()?).map(|_| reader.long()).collect()
 }
 
 impl Introduction {
@@ -56,11 +70,8 @@ impl Introduction {
         debug_assert_eq!(usize::from(length), claim.point.len());
         out.put_u8(length);
         out.put_slice(&claim.point[..length.into()]);
-        let count = u8::try_from(claim.voters.len()).unwrap_or(u8::MAX);
-        out.put_u8(count);
-        for id in claim.voters.iter().take(count.into()) {
-            out.put_u64_le(*id);
-        }
+        put_ids(&mut out, &claim.voters);
+        put_ids(&mut out, &claim.started);
         out.freeze()
     }
 
@@ -89,9 +100,11 @@ impl Introduction {
                     // A slice would keep a pooled buffer for as long as the connection lives.
                     Bytes::copy_from_slice(&reader.slice(length.into())?)
                 },
-                voters: (0..reader.byte()?)
-                    .map(|_| reader.long())
-                    .collect::<Result<_, _>>()?,
+                voters: take_ids(&mut reader)?,
+                started: match reader.is_empty() {
+                    true => BTreeSet::new(),
+                    false => take_ids(&mut reader)?,
+                },
             },
         })
     }
@@ -115,10 +128,12 @@ mod tests {
                 checksums: [0, 5],
                 point: "ab".into(),
                 voters: [6].into(),
+                started: [6].into(),
             },
         };
         let [process, term, last_term, last] = [9, 4, 3, 7].map(u64::to_le_bytes);
         let end = b"\0\0\0\0\x05\0\0\0\x02ab\x01\x06\0\0\0\0\0\0\0";
+        let started = b"\x01\x06\0\0\0\0\0\0\0";
         let bytes = [
             &process[..],
             &[2],
@@ -127,12 +142,18 @@ mod tests {
             &last_term,
             &last,
             end,
+            started,
         ]
         .concat();
         assert_eq!(introduction.encode(), bytes);
         let longer = Bytes::from([&bytes[..], b"later"].concat());
+        let mut older = introduction.clone();
+        older.claim.started.clear();
         for length in 0..=longer.len() {
-            let expected = (length >= bytes.len()).then(|| introduction.clone());
+            let expected = match length == bytes.len() - started.len() {
+                true => Some(older.clone()),
+                false => (length >= bytes.len()).then(|| introduction.clone()),
+            };
             assert_eq!(Introduction::decode(longer.slice(..length)).ok(), expected);
         }
     }

@@ -23,6 +23,9 @@ use crate::member::Member;
 use crate::stages::Trace;
 use crate::state_machine::LogId as ShownLogId;
 
+/// Each founder votes for itself in this term, which therefore has no winner as a rule.
+pub(crate) const FOUNDING_TERM: u64 = 1;
+
 /// Marks the types openraft works with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;

@@ -139,6 +139,10 @@ impl Client {
         let frame = self.ask(kind, head, option, RPCTypes::Vote).await?;
         let response = rpc::decode_vote_response(frame.payload);
         let mut response = response.map_err(|error| malformed(&error))?;
+        if let Some(history) = &self.peers.shared().history {
+            let checked = history.amnesia.check_election(response.last_log_id);
+            checked.map_err(|error| malformed(&error))?;
+        }
         response.vote = learnt(self.ends(), &request.vote, response.vote);
         Ok(response)
     }

@@ -307,6 +307,8 @@ async fn answer<S: StateMachine>(
         Kind::Vote | Kind::PreVote => {
             let request = rpc::decode_vote_request(payload).map_err(|error| text(&error))?;
             check_candidate(core, &request.vote)?;
+            let checked = core.history.amnesia.check_election(request.last_log_id);
+            checked.map_err(|error| text(&error))?;
             let response = match frame.kind {
                 Kind::Vote => votes::vote(core, request).await?,
                 _ => votes::pre_vote(core, request).await?,

@@ -22,6 +22,14 @@ impl Witness for OtherFlags {
         false
     }
 
+    fn has_run(&self, _member: u64) -> bool {
+        false
+    }
+
+    fn has_derived_id(&self) -> bool {
+        false
+    }
+
     fn advertises(&self, _peer_urls: &[String]) -> bool {
         false
     }

@@ -4,7 +4,7 @@
 //! With `--initial-cluster-state new` it would get its old id again and could help
 //! to elect a leader that lacks what it had promised to keep. So it asks its peers
 //! before anything is stored: if one lists it under a published name, it has run
-//! before. Peers that do not answer prevent nothing. Source: etcd 3.7.
+//! before. Source: etcd 3.7. Raft deals with peers that start later (`history/amnesia`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Keeps a forked member or a clone from starting again (docs/formats/halted.md).
+//! Keeps a forked, cloned or emptied member from starting again (docs/formats/halted.md).
 //!
 //! A supervisor restarts the process, and the proof may be gone by then: the leader has purged its
 //! log, or the real member is down. So the first finding is written into the directory.
@@ -122,6 +122,12 @@ impl Halt {
         let advice = match reason {
             StopReason::Forked { is_minority, .. } => self.fork_advice(member_id, *is_minority),
             StopReason::Cloned { .. } => Self::clone_advice(member_id),
+            StopReason::DataLost { .. } => format!(
+                "Its data directory is new, so it has forgotten the writes that it acknowledged. \
+                 Mount its volume, and start it again. If the volume is lost, start the other \
+                 members, move the contents of --data-dir and --wal-dir aside, and run `quoinctl \
+                 member remove {member_id:x}` and `member add`"
+            ),
             _ => return reason.to_string(),
         };
         let text = format!("{reason}. {advice}. See docs/corruption.md");

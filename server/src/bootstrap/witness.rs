@@ -21,6 +21,7 @@ struct MemberWitness {
     cluster: Cluster,
     attributes: MemberAttributes,
     peer_urls: Vec<String>,
+    is_managed: bool,
 }
 
 /// The witness of a process that is going to publish `attributes`.
@@ -34,6 +35,7 @@ pub(super) fn of(
         cluster: stores.cluster.clone(),
         attributes,
         peer_urls: texts(&config.advertise_peer_urls),
+        is_managed: config.extended().manages_membership,
     })
 }
 
@@ -89,6 +91,14 @@ impl Witness for MemberWitness {
             Ancestry::Ahead => has_passed,
             Ancestry::Unknown => has_passed && view.point().is_none(),
         }
+    }
+
+    fn has_run(&self, member: u64) -> bool {
+        self.cluster.published_name(member).is_some()
+    }
+
+    fn has_derived_id(&self) -> bool {
+        !self.is_managed
     }
 
     fn advertises(&self, peer_urls: &[String]) -> bool {

@@ -360,6 +360,12 @@ fn rolled_back_volumes_overwrite_no_survivor() {
 }
 
 #[test]
+fn a_founder_without_its_volume_elects_no_member_that_is_behind() {
+    let late = Situation::LateVolume;
+    assert_harmless_unless(late, "raft-empty-member-votes", 1, "stale answer");
+}
+
+#[test]
 fn a_cloned_member_takes_no_place() {
     assert_harmless_unless(
         Situation::ClonedMember,

@@ -117,6 +117,10 @@ pub const PLANTS: &[Listed] = &[
         "a member follows a leader whose volume was rolled back",
     ),
     plant(
+        "raft-empty-member-votes",
+        "a founder that has lost its volume votes under its old id",
+    ),
+    plant(
         "raft-clone-unnoticed",
         "a cloned machine passes for its member",
     ),

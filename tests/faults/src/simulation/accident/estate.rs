@@ -34,6 +34,8 @@ pub(super) struct Estate {
     pub(super) is_idle: bool,
     /// The members that have stopped because they found a fork.
     pub(super) halted: BTreeSet<VolumeId>,
+    /// The founder that runs on an empty disk, until it stops for that.
+    pub(super) emptied: Option<VolumeId>,
     pub(super) next_fault: u64,
     clients: SteppedRuntime,
 }
@@ -56,6 +58,7 @@ impl Estate {
             production: 0,
             is_idle: false,
             halted: BTreeSet::new(),
+            emptied: None,
             next_fault: u64::MAX,
             clients: SteppedRuntime::new()?,
         })
@@ -217,7 +220,11 @@ impl Estate {
             let may_fork = census.cluster_of(volume).rolled_back_quorum.is_some();
             drop(census);
             match member.stopped() {
-                Some(StopReason::Forked { .. }) if may_fork => {
+                Some(StopReason::DataLost { .. }) if self.emptied == Some(volume) => {
+                    self.record.note("accident-empty-member-halts", &[id]);
+                    self.emptied = None;
+                }
+                Some(StopReason::Forked { .. } | StopReason::DataLost { .. }) if may_fork => {
                     self.record.note("accident-survivor-halts", &[id]);
                     self.halted.insert(volume);
                 }

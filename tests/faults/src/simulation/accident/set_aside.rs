@@ -12,7 +12,11 @@ impl Estate {
         let all = self.enabled(self.production);
         let late = self.random.pick(&all).ok_or("production has no member")?;
         let Some(host) = self.member(late).seat.as_ref().map(|it| it.host) else {
-            return self.lose_disks(true);
+            // The members of a restored site would get other ids on empty disks.
+            return match self.production == 0 && all.len() > 1 && self.random.chance(600) {
+                true => self.start_empty(late),
+                false => self.lose_disks(true),
+            };
         };
         self.member(late).expect_removal();
         self.world().seat_anew(host, "unmounted");

@@ -1,4 +1,4 @@
-//! Accidents of production's volumes: a rollback, a cloned machine, and `--force-new-cluster`.
+//! Accidents of production's volumes: a rollback, a loss, a clone, and `--force-new-cluster`.
 
 use quoin_raft::storage::Loss;
 
@@ -90,6 +90,35 @@ impl Estate {
         self.disable(all);
         let kept = self.random.pick(all).filter(|_| self.random.chance(300));
         self.force(kept.unwrap_or(survivor))
+    }
+
+    /// After an outage, a founder starts without its volume, and with it the members that lack the
+    /// last writes. Together they are a majority.
+    pub(super) fn start_empty(&mut self, victim: VolumeId) -> Checked {
+        let all = self.enabled(self.production);
+        let mut others = Vec::from_iter(all.iter().copied().filter(|it| *it != victim));
+        self.random.shuffle(&mut others);
+        let (behind, current) = others.split_at(all.len() / 2);
+        self.cut_off(behind);
+        self.pass(1000, 4000);
+        self.disable(&all);
+        self.cut_off(&[]);
+        let (volume, random) = (self.snapshot(victim), self.random.fork());
+        let old = self.member(victim);
+        let empty = SimulatedMember::new(old.id, old.founders.clone(), old.around.clone(), random);
+        self.attach(victim, Snapshot(empty.image(), Holding::default()));
+        self.emptied = Some(victim);
+        for volumes in [&[victim], behind, current] {
+            self.enable(volumes);
+            self.pass(1000, 5000);
+        }
+        self.heal();
+        if !self.run_for(RECOVERY_MAX, |it| it.emptied.is_none()) {
+            return Err("a member runs on under the id of a volume that it has lost".into());
+        }
+        self.attach(victim, volume);
+        self.enable(&[victim]);
+        self.expect_service()
     }
 
     /// A copy of a member's machine runs on the same network, under another name and address.
