@@ -26,7 +26,7 @@ pub use head::Head;
 pub use object::{Kind, Object, Rank, chain};
 pub use owner::{Heir, Owner, Parent};
 pub use read_back::{Cause, ReadBack, Unusable};
-pub use relations::{Followed, Outlived, Source, site_document};
+pub use relations::{Followed, Outlived, Source, last_of_site, site_document};
 pub use storage::Storage;
 pub use timeline::Timeline;
 pub use writer::{SEGMENT_BYTES, Stamp, Writer};

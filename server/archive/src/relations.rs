@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::epoch_text;
 use crate::timeline::is_id;
-use crate::{Error, Parent, Timeline, document};
+use crate::{Error, Parent, Storage, Timeline, document};
 
 /// The ends of other timelines, as an owner has seen them. The owner was alive after those were
 /// written, so they do not continue it. This orders two clusters without a clock.
@@ -194,8 +194,7 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn last_of_site(&self, site: u64) -> Result<Option<String>, Error> {
-        let id: Option<String> = document::read(self.storage(), &site_document(site))?;
-        Ok(id.filter(|id| is_id(id)))
+        last_of_site(self.storage(), site)
     }
 
     /// Makes this timeline the last one of `site`.
@@ -296,6 +295,15 @@ impl Timeline {
     fn document(&self, stem: &str) -> String {
         format!("{}/{stem}.json", self.id())
     }
+}
+
+/// [`Timeline::last_of_site`], for an archive that may have no timeline.
+///
+/// # Errors
+/// The storage failed.
+pub fn last_of_site(storage: &dyn Storage, site: u64) -> Result<Option<String>, Error> {
+    let id: Option<String> = document::read(storage, &site_document(site))?;
+    Ok(id.filter(|id| is_id(id)))
 }
 
 /// The name of the object behind [`Timeline::last_of_site`].

@@ -5,7 +5,7 @@ use std::fs;
 use quoin_tests::{cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
-use super::ownership::production;
+use super::ownership::{production, start_and_write};
 
 const CHECKED_AT: &str = "check_last_success_timestamp_seconds";
 
@@ -227,7 +227,33 @@ async fn a_timeline_that_returns_after_an_empty_start_is_no_copy() {
     .unwrap();
     site.wait_logged("an older timeline has appeared").await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
-    let new = site.wait_roles(&["rival", "owner"]).await.remove(1);
+    let new = site.wait_roles(&["rival", "rival"]).await.remove(1);
+    site.run(&format!("archive take-over archive --timeline={new}"), 0);
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+}
+
+#[tokio::test]
+async fn segments_that_return_after_the_restore_are_reported_without_checks() {
+    let mut site = production().await;
+    site.wait_object("owner.json").await;
+    site.cluster.terminate(0).await.unwrap();
+    let folder = site.head().with_file_name("");
+    crate::wrong_data::copy(&folder, &site.path("early"));
+    start_and_write(&mut site.cluster, "late").await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(&folder, site.path("whole")).unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    let flags = ["--archive-check-interval=0"];
+    site.cluster.set_flags(0, &flags).unwrap();
+    site.lose_disk();
+    site.wait_logged("Put the rest back").await;
+
+    fs::rename(site.path("early"), &folder).unwrap();
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    fs::rename(&folder, site.path("early")).unwrap();
+    fs::rename(site.path("whole"), &folder).unwrap();
+    wait_gauge(&site.cluster, "owner", |it| it == 0).await;
+    let new = site.wait_roles(&["rival", "rival"]).await.remove(1);
     site.run(&format!("archive take-over archive --timeline={new}"), 0);
     wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
 }

@@ -34,6 +34,7 @@ mod figures;
 mod flush;
 mod fork;
 mod hold;
+mod latecomers;
 mod monitor;
 mod notes;
 mod ownership;

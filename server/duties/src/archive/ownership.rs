@@ -2,7 +2,7 @@
 //!
 //! A cluster that is not the owner still archives into its own timeline, and raises an alert.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
@@ -11,7 +11,7 @@ use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
-use super::{error::Error, notes::Standing, source, standby, worker::Worker};
+use super::{error::Error, latecomers, notes::Standing, source, standby, worker::Worker};
 
 /// The leader looks at the owner and the other timelines after this many intervals.
 const INTERVALS_PER_LOOK: u32 = 6;
@@ -29,8 +29,6 @@ struct Memory {
     owner: Owner,
     /// The looks in a row that have found the same heir.
     heir_looks_count: u32,
-    /// The older timelines that have appeared, and whether each had a base.
-    surfaced: BTreeSet<(String, bool)>,
 }
 
 impl Memory {
@@ -140,11 +138,12 @@ async fn look(
             let (recorded, mut owner) = read(storage)?;
             source::restore(&worker, &timeline, &owner)?;
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
-            let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
+            let is_owner = |it: &Owner| it.timeline() == Some(id) && it.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
-            let moved = if is_owner {
+            let moved = if is_owner(&owner) {
                 memory.lock().update(&mut owner, recorded.is_some());
-                outlive(&worker, &timeline, &owner, &mut memory.lock())?
+                let has_looked = worker.member.note::<Standing>(id).is_owner();
+                latecomers::outlive(storage, &timeline, &mut owner, has_looked)?
             } else {
                 Vec::new()
             };
@@ -156,7 +155,7 @@ async fn look(
                 .timeline()
                 .into_iter()
                 .chain(owner.contested_by.as_deref());
-            Ok(match is_owner {
+            Ok(match is_owner(&owner) {
                 true if has_changed || moved.is_empty() => (Standing::Owner, String::new()),
                 true => (Standing::Shared, moved.join(",")),
                 false => (
@@ -169,36 +168,6 @@ async fn look(
             })
         })
         .await
-}
-
-/// Makes the other timelines copies, and returns those that have moved. An older one that appears
-/// only now stays a rival, because this cluster may have started from a partial archive. Blocks.
-fn outlive(
-    worker: &Worker,
-    own: &Timeline,
-    owner: &Owner,
-    memory: &mut Memory,
-) -> Result<Vec<String>, Error> {
-    let has_looked = worker.member.note::<Standing>(own.id()).is_owner();
-    Ok(own.outlive_except(|other| {
-        let id = other.id().to_owned();
-        let mut has_surfaced =
-            has_looked && !owner.line.contains(&id) && other.has_ended_before(own)?;
-        for former in owner.line.iter().filter(|it| *it != own.id()) {
-            // That owner has known it for a copy. Its record may be in cold storage.
-            let former = Timeline::new(Arc::clone(&worker.archive.target.storage), former);
-            has_surfaced = has_surfaced && !former.outlived().is_ok_and(|it| it.contains_key(&id));
-        }
-        if has_surfaced && memory.surfaced.insert((id, !other.bases()?.is_empty())) {
-            tracing::warn!(
-                other = other.id(),
-                "an older timeline has appeared, and may have data that this cluster lacks; if \
-                 `quoinctl archive list` calls it a rival, choose with `quoinctl archive take-over`"
-            );
-            worker.requests.lock().is_check_due = true;
-        }
-        Ok(has_surfaced)
-    })?)
 }
 
 /// The recorded owner, and the owner that a restore would presume with or without it. Blocks.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Heir, Owner, Parent, Storage, Timeline, site_document};
+use quoin_archive::{Heir, Owner, Parent, Storage, Timeline, last_of_site, site_document};
 use quoin_base::config::ServerConfig;
 
 use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
@@ -49,6 +49,9 @@ pub enum FoundingError {
     /// An older timeline would lack all of the owner's writes.
     #[error("the folder of timeline {0} is missing, which owner.json names as the owner")]
     OwnerMissing(String),
+    /// The timelines may still be on their way, or an operator has deleted them.
+    #[error("it has no timeline, but {0} records that these hosts have written one")]
+    Emptied(String),
 }
 
 impl FoundingError {
@@ -116,6 +119,24 @@ impl History {
             Err(ArchiveError::Empty) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Like [`Self::find`], for the archive to which the hosts `sites` upload. Blocks.
+    ///
+    /// # Errors
+    /// Also if it has lost the timelines that they have written.
+    #[doc(hidden)]
+    pub fn find_of(
+        storage: Arc<dyn Storage>,
+        sites: &[u64],
+    ) -> Result<Option<Self>, FoundingError> {
+        let found = Self::find(Arc::clone(&storage))?;
+        for &site in sites.iter().filter(|_| found.is_none()) {
+            if last_of_site(&*storage, site)?.is_some() {
+                return Err(FoundingError::Emptied(site_document(site)));
+            }
+        }
+        Ok(found)
     }
 
     /// Makes `member` in the empty `directory` from the newest state, and returns that state's

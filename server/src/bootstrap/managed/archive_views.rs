@@ -30,7 +30,12 @@ pub(super) fn find(
     config: &ServerConfig,
 ) -> Result<Option<Found<'_>>, (&ArchiveUrl, Box<FoundingError>)> {
     for (url, is_own) in archives(config) {
-        let find = || History::find(quoin_archive::storage::open(url)?);
+        let sites = if is_own {
+            super::restore_flags::sites(config)
+        } else {
+            Vec::new()
+        };
+        let find = || History::find_of(quoin_archive::storage::open(url)?, &sites);
         if let Some(history) = find().map_err(|error| (url, error.into()))? {
             return Ok(Some(Found {
                 url,

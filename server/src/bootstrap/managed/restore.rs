@@ -90,7 +90,8 @@ fn check_other_side(
         (reason, "removing --follow")
     } else if !superseded.is_empty() {
         (
-            "this cluster had left its writes to a standby, or to other hosts",
+            "this cluster had left its writes to a standby, or to other hosts, or another \
+             timeline has taken its archive over",
             &*deletion,
         )
     } else if has_standby {
@@ -158,6 +159,9 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
         FoundingError::NotOwner(_) => format!("{error}. {choice}"),
         FoundingError::OwnerMissing(_) => {
             format!("{error}. Put the folder back, or remove owner.json if its data is given up")
+        }
+        FoundingError::Emptied(_) => {
+            format!("{error}. Put the rest back, or remove the objects site-*.json to start anew")
         }
         _ => format!(
             "{}. Mend that, or stop this member, empty its directory, and make it a cluster of one \
