@@ -30,9 +30,10 @@ pub(super) async fn send(
         let reply = send_part(client, changes, request).await.inspect_err(|_| {
             if let Some(before) = before {
                 crate::complain(&format!(
-                    "{done_count} of {parts_count} parts were made. The same command with the \
-                     same revision in --to makes the rest, and --to={before} undoes them. Do not \
-                     compact meanwhile: after a compaction, both need --archive or a backup."
+                    "{done_count} of {parts_count} parts were made. If the next one got no answer, \
+                     it may have been made too. The same command with the same revision in --to \
+                     makes the rest, and --to={before} undoes them. Do not compact meanwhile: \
+                     after a compaction, both need --archive or a backup."
                 ));
             }
         })?;
