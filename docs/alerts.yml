@@ -336,12 +336,15 @@ groups:
           runbook: docs/runbook.md#quoinarchivefails
 
       # A member without a leader is left out, because it does not learn the leader's figures.
+      # A lag of 0 means that the copy has not been current since its start.
       - alert: quoinMoveLags
-        expr: max by (job) (quoin_move_lag_seconds and etcd_server_has_leader == 1) > 30
+        expr: >-
+          max by (job) (quoin_move_lag_seconds and etcd_server_has_leader == 1) > 30
+          or max by (job) (quoin_move_lag_seconds and quoin_move_phase == 2 and etcd_server_has_leader == 1) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the copy is {{ $value | humanizeDuration }} behind. Run `quoinctl move status`."
+          summary: "{{ $labels.job }}: the copy is {{ if $value }}{{ $value | humanizeDuration }}{{ else }}still{{ end }} behind. Run `quoinctl move status`."
           runbook: docs/runbook.md#quoinmovelags
 
       # The window spans the leader's new attempts, each of which clears the problem for a while.

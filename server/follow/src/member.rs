@@ -43,6 +43,8 @@ pub(crate) struct Local {
     pub(crate) next_stream: parking_lot::Mutex<Option<(Arc<Connection>, Spool)>>,
     /// When a standby next compares hashes, in whichever session.
     pub(crate) audit_due: parking_lot::Mutex<Option<Instant>>,
+    /// When the leader has last timed an upload to etcd, and the seconds that a byte took.
+    pub(crate) upload_pace: parking_lot::Mutex<Option<(Instant, f64)>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
     pub(crate) intake: tokio::sync::Mutex<()>,
     /// Written by `vigil`.
@@ -126,6 +128,7 @@ impl Local {
             users: watch::Sender::new(Freshness::Fresh),
             next_stream: None.into(),
             audit_due: None.into(),
+            upload_pace: None.into(),
             intake: ().into(),
             window_end: None.into(),
             revisions: VecDeque::new().into(),

@@ -14,6 +14,7 @@ const DRILL: &str = "this cluster was promoted without --follow, as in a drill, 
     source's writes since; point the clients at it only if the source and its archive are lost";
 const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
     restores its archive; name it in --follow, or dismantle it and run `quoinctl move finish`";
+const BEHIND: &str = "the reverse replication has not caught up since this cluster's start";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
@@ -91,6 +92,12 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         .map(|it| format!("this copy may differ from its source: {it}"));
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
     let stale = (mark.follows() && *local.users.borrow() == Freshness::Stale).then_some(&stale);
+    // The age of the lag is not stored, so no metric shows it after a restart.
+    let is_behind = figures.current_at.is_none()
+        && mark.has_way_back()
+        && local.revision() > mark.mirrored_revision
+        && Note::ReverseReplication.is_set(local);
+    let behind = is_behind.then(|| BEHIND.to_owned());
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
@@ -98,6 +105,7 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         .chain(&difference)
         .chain(&rival)
         .chain(stale)
+        .chain(&behind)
         .chain(&redial)
         .chain(figures.concerns.values());
     let others = others.filter(|it| !figures.problem.contains(it.as_str()));

@@ -228,6 +228,9 @@ async fn a_window_that_closes_without_a_fence_is_reported_until_etcd_has_one() {
     put(&quoin, 0, "k", "v").await;
     assert_same(&etcd, &quoin).await;
     etcd.kill_all().unwrap();
+    put(&quoin, 0, "k", "later").await;
+    restart(&mut quoin, &[]).await;
+    problem(&quoin, "has not caught up").await;
     ctl(&quoin, "move finish --yes").unwrap();
     problem(&quoin, "has not confirmed its fence").await;
     restart(&mut quoin, &["--follow=", "--follow-user="]).await;

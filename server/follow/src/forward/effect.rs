@@ -7,7 +7,7 @@ use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::{self as pb, request_op};
 use quoin_proto::quoinpb::command::Request;
 use quoin_proto::raw::{self, response_op::Response};
-use quoin_state::apply::{LONG_READ_KEYS_COUNT, branches_at, is_long_txn};
+use quoin_state::apply::{branches_at, is_long_range, is_long_txn};
 use quoin_state::{proposal::ApplyError, replica::Replica};
 use quoin_store::mvcc::{Error, RangeQuery, ReadTransaction, record::Record};
 
@@ -30,7 +30,13 @@ pub(super) fn is_long(replica: &Replica, request: &Request) -> bool {
     match request {
         Request::Txn(txn) => is_long_txn(txn, &replica.store, &replica.lessor),
         Request::DeleteRange(it) => {
-            !it.range_end.is_empty() && replica.store.indexed_keys_count() >= LONG_READ_KEYS_COUNT
+            let (key, range_end) = (it.key.clone(), it.range_end.clone());
+            let range = pb::RangeRequest {
+                key,
+                range_end,
+                ..Default::default()
+            };
+            is_long_range(&range, &replica.store)
         }
         _ => false,
     }

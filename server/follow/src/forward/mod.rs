@@ -239,7 +239,7 @@ impl Forwarder {
             _ => return None,
         }
         let keys = async |response| {
-            let checked = check_effect(local, etcd, revision, request.clone(), response);
+            let checked = check_effect(local, etcd, revision, request, response);
             let response = Box::pin(checked).await?;
             Some(Outcome::Keys(KeysReply {
                 response,
@@ -281,14 +281,14 @@ async fn check_effect(
     local: &Local,
     etcd: &Connection,
     revision: i64,
-    request: Request,
+    request: &Request,
     reply: Response,
 ) -> Option<Response> {
-    let (view, is_long) = (local.store.read(), effect::is_long(local, &request));
-    let check = move || (effect::is_missing(&view, revision, &request, &reply), reply);
-    let checked = match is_long {
-        false => check(),
-        true => blocking::spawn(check).await.ok()?,
+    let view = local.store.read();
+    let check = move |it: &Request| (effect::is_missing(&view, revision, it, &reply), reply);
+    let checked = match effect::is_long(local, request).then(|| request.clone()) {
+        None => check(request),
+        Some(request) => blocking::spawn(move || check(&request)).await.ok()?,
     };
     match checked {
         (Ok(false), reply) => return Some(reply),

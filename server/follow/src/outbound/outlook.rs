@@ -9,7 +9,7 @@ use super::guard::{close, closing};
 use super::{backlog, mirror::room_below, transaction};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK};
-use crate::source::{Connection, census, fence};
+use crate::source::{Connection, census, fence, path};
 use crate::{notes::Note, session::Session};
 
 /// The newest revisions, from which the pace of all is estimated.
@@ -17,6 +17,9 @@ const SAMPLE_REVISIONS: i64 = 256;
 /// What a copy of a batch costs etcd, beside the round trip that it shares with the others.
 /// Source: docs/benchmarks/move.md, where three members share two processors.
 const REVISION_SECONDS: f64 = 0.0015;
+/// The size and the interval of the requests that time the link. Lease renewals wait behind them.
+const PROBE_BYTES: usize = 64 << 10;
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The shares of the room for data at which held history is reported, and given up.
 const WARNING_PERCENT: u64 = 70;
 const CLOSING_PERCENT: u64 = 90;
@@ -55,18 +58,25 @@ impl Pace {
         let sample = backlog::read(&local.store, after, newest).await;
         let sample = sample.unwrap_or_default();
         let (mut rest, mut trips_count, mut leases) = (&sample[..], 0, BTreeSet::new());
+        let mut sent_bytes = 0;
         while !rest.is_empty() {
             let (batch, known_count);
             (batch, rest) = rest.split_at(transaction::batch_count(rest));
+            // Each copy has the whole batch.
+            sent_bytes += batch.len() * batch.iter().map(|it| it.bytes).sum::<usize>();
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
             trips_count += 1 + usize::from(leases.len() > known_count);
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
+        let upload = match sent_bytes {
+            ..PROBE_BYTES => 0.0,
+            _ => byte_seconds(local, etcd).await? * sent_bytes as f64 / sample.len() as f64,
+        };
         Ok(Self {
             round_trip,
             write_rate: local.write_rate(),
-            replay_rate: 1.0 / (trips * round_trip.as_secs_f64() + REVISION_SECONDS),
+            replay_rate: 1.0 / (trips * round_trip.as_secs_f64() + upload + REVISION_SECONDS),
         })
     }
 
@@ -89,6 +99,28 @@ impl Pace {
             seconds => format!("about {:.0} minutes", seconds / 60.0),
         })
     }
+}
+
+/// The time that a byte takes on the link to etcd, by a padded request for its status.
+async fn byte_seconds(local: &Local, etcd: &Connection) -> Result<f64> {
+    if let Some((at, seconds)) = *local.upload_pace.lock()
+        && at.elapsed() < PROBE_INTERVAL
+    {
+        return Ok(seconds);
+    }
+    let mut times = [Duration::MAX; 2];
+    // One call alone may have met a stall.
+    for is_padded in [false, true, false, true] {
+        // etcd skips the unknown field.
+        let padding = vec![0_u8; PROBE_BYTES * usize::from(is_padded)];
+        let began = Instant::now();
+        etcd.call::<()>(path::STATUS, &padding).await?;
+        let time = &mut times[usize::from(is_padded)];
+        *time = began.elapsed().min(*time);
+    }
+    let seconds = times[1].saturating_sub(times[0]).as_secs_f64() / PROBE_BYTES as f64;
+    *local.upload_pace.lock() = Some((Instant::now(), seconds));
+    Ok(seconds)
 }
 
 /// Runs until dropped.

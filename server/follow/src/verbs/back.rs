@@ -55,8 +55,10 @@ impl Verb {
         let _steering = SteeringGuard(&guarding);
         let is_forced = self.request.force && !is_rehearsal;
         *guarding.steering.lock() = Steering::CatchingUp { is_forced };
-        // A round that has only checked the fence, in this same instant, is no catch-up.
-        session.figures.send_modify(|it| it.current_at = None);
+        if is_fenced {
+            // A round that has only checked the fence, in this same instant, is no catch-up.
+            session.figures.send_modify(|it| it.current_at = None);
+        }
         catch_up(&guarding).await?;
         self.check_hashes().await?;
         if !self.may_go_on() {

@@ -10,6 +10,9 @@ tests:
       - {series: 'quoin_move_phase{job="cutting"}', values: 3+0x10}
       - {series: 'quoin_move_phase{job="fenced"}', values: 6+0x10}
       - {series: 'quoin_move_phase{job="deposed"}', values: 7+0x10}
+      - {series: 'quoin_move_phase{job="restarted"}', values: 2+0x10}
+      - {series: 'quoin_move_lag_seconds{job="restarted"}', values: 0+0x10}
+      - {series: 'etcd_server_has_leader{job="restarted"}', values: 1+0x10}
       # None of these may fire.
       - {series: 'quoin_move_lag_seconds{job="cut-off"}', values: 0+60x10}
       - {series: 'etcd_server_has_leader{job="cut-off"}', values: 0+0x10}
@@ -22,6 +25,7 @@ tests:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
+          - {labels: '{alertname="quoinMoveLags", job="restarted"}', value: 1}
           - {labels: '{alertname="quoinMoveLags", job="outage"}', value: 1}
           - {labels: '{alertname="quoinMoveHasProblem", job="outage"}', value: 1}
           - {labels: '{alertname="quoinMoveStrayRevisions", job="stray"}', value: 1}
