@@ -6,7 +6,8 @@ use prost::Message;
 use quoin_base::blocking;
 use quoin_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use quoin_proto::quoinapipb::MovePhase;
-use quoin_store::mvcc::HashKv;
+use quoin_store::mvcc::{HashKv, ReadTransaction};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Result;
@@ -55,15 +56,16 @@ pub(crate) async fn compare(
 ) -> Result<Option<Hashes>> {
     // The hash of a given revision would stay the same.
     for attempt in 0..if revision == 0 { ATTEMPTS_COUNT } else { 1 } {
-        if attempt > 0 {
-            // The mirror passes a compaction on in its next round.
-            sleep(TICK).await;
-        }
+        let replayed = match attempt {
+            0 => None,
+            _ => next_round(local).await,
+        };
         let began = Instant::now();
         let (theirs, their_time) = (ask(member, revision).await?, began.elapsed());
         let (revision, compacted) = (theirs.hash_revision, theirs.compact_revision);
         let _ = timeout(CATCH_UP_TIMEOUT, local.reached(revision)).await;
-        let (before, view) = (local.mark(), local.store.read());
+        let replayed = replayed.filter(|it| it.revision() >= revision);
+        let (before, view) = (local.mark(), replayed.unwrap_or_else(|| local.store.read()));
         // A seed raises the revision before the store has all keys.
         let is_whole = before.phase() != MovePhase::Seeding
             && before.breaks_count == local.mark().breaks_count;
@@ -79,4 +81,16 @@ pub(crate) async fn compare(
         }
     }
     Ok(None)
+}
+
+/// Waits until a compaction can have reached the other side. In a rollback, returns the state that
+/// etcd has then: clients may compact again before every hash, so the present one never fits.
+async fn next_round(local: &Local) -> Option<ReadTransaction> {
+    if !local.mark().has_way_back() {
+        sleep(TICK).await;
+        return None;
+    }
+    let (sender, view) = oneshot::channel();
+    *local.replayed.lock() = Some(sender);
+    timeout(CATCH_UP_TIMEOUT, view).await.ok()?.ok()
 }

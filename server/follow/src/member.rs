@@ -9,7 +9,11 @@ use quoin_state::cluster::{Feature, unix_milliseconds};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::{alarm::describe, replica::Replica};
-use tokio::{sync::watch, time::Instant};
+use quoin_store::mvcc::ReadTransaction;
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 use crate::error::{Error, Result, TWO_CLUSTERS};
 use crate::notes::Note;
@@ -45,6 +49,8 @@ pub(crate) struct Local {
     pub(crate) audit_due: parking_lot::Mutex<Option<Instant>>,
     /// When the leader has last timed an upload to etcd, and the seconds that a byte took.
     pub(crate) upload_pace: parking_lot::Mutex<Option<(Instant, f64)>>,
+    /// A comparison that waits for the state which the next complete round leaves in etcd.
+    pub(crate) replayed: parking_lot::Mutex<Option<oneshot::Sender<ReadTransaction>>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
     pub(crate) intake: tokio::sync::Mutex<()>,
     /// Written by `vigil`.
@@ -128,6 +134,7 @@ impl Local {
             users: watch::Sender::new(Freshness::Fresh),
             next_stream: None.into(),
             audit_due: None.into(),
+            replayed: None.into(),
             upload_pace: None.into(),
             intake: ().into(),
             window_end: None.into(),

@@ -1,5 +1,6 @@
 //! The rollback window: etcd stays fenced, and gets the changes when the operator asks.
 
+use quoin_client::{Client, Config};
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quoin_proto::etcdserverpb::{
@@ -188,6 +189,27 @@ async fn a_reused_lease_id_and_a_key_that_is_deleted_and_put_at_once_go_back() {
     assert_same(&etcd, &quoin).await;
     let lease = ctl(&etcd, "lease timetolive 7").unwrap();
     assert!(lease.contains("TTL(300s)"), "{lease}");
+}
+
+#[tokio::test]
+async fn a_rollback_compares_hashes_although_clients_keep_compacting() {
+    let (_etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    ctl(&quoin, REPLICATING_CUT).unwrap();
+    let client = Client::new(Config::new(quoin.urls())).unwrap();
+    let compact = async {
+        loop {
+            let revision = put(&quoin, 0, "k", "v").await;
+            client.compact(revision, false).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(40)).await;
+        }
+    };
+    tokio::select! {
+        () = compact => {}
+        reply = moving::act(&quoin, 0, moving::request(Verb::Rehearse)) => {
+            let findings = moving::findings(&reply.unwrap());
+            assert!(findings.contains("history are equal"), "{findings}");
+        }
+    }
 }
 
 #[tokio::test]

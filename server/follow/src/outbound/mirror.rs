@@ -102,7 +102,10 @@ impl<'a> Mirror<'a> {
     pub(super) async fn write(&mut self, etcd: &Connection) -> Result<Progress> {
         let view = self.guarding.session.store.read();
         let (target, rows) = (view.position().revision, view.backend().rows(Table::Lease));
-        drop(view);
+        // A view holds up compactions.
+        let replayed = &self.guarding.session.replayed;
+        let view =
+            Some(view).filter(|_| replayed.lock().as_ref().is_some_and(|it| !it.is_closed()));
         if self.revision < target {
             self.write_revisions(etcd, target).await?;
         }
@@ -119,6 +122,11 @@ impl<'a> Mirror<'a> {
             leases.insert(lease.id, lease.ttl);
         }
         self.set_leases(etcd, &leases).await?;
+        if let Some(view) = view
+            && let Some(comparison) = replayed.lock().take()
+        {
+            let _ = comparison.send(view);
+        }
         Ok(Progress::Current)
     }
 
