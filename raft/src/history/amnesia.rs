@@ -9,11 +9,12 @@
 
 use std::sync::Once;
 
+use openraft::raft::VoteResponse;
 use quoin_failpoint::planted;
 
 use crate::config::Config;
 use crate::log_store::LogStore;
-use crate::protocol::types::{FOUNDING_TERM, LogId};
+use crate::protocol::types::{FOUNDING_TERM, LogId, TypeConfig, Vote};
 
 /// The member takes no part in this election.
 #[derive(Debug, thiserror::Error)]
@@ -24,15 +25,22 @@ pub(crate) struct Abstention;
 pub(crate) struct Amnesia {
     member_id: u64,
     has_derived_id: bool,
+    /// The vote of a log that began without entries, beside a state that lacks this member's name.
+    /// An operator can repeat a restore or a recovery, which resume their source's term.
+    restored_vote: Option<Vote>,
     log: LogStore,
     warning: Once,
 }
 
 impl Amnesia {
     pub(super) fn new(config: &Config, log: LogStore) -> Self {
+        let witness = config.witness.as_ref();
+        let is_restored = log.last().is_some_and(|it| it.index == log.purged_index())
+            && witness.is_some_and(|it| !it.has_run(config.member_id));
         Self {
             member_id: config.member_id,
-            has_derived_id: (config.witness.as_ref()).is_some_and(|it| it.has_derived_id()),
+            has_derived_id: witness.is_some_and(|it| it.has_derived_id()),
+            restored_vote: log.latest_vote().filter(|_| is_restored),
             log,
             warning: Once::new(),
         }
@@ -42,18 +50,21 @@ impl Amnesia {
     pub(super) fn is_possible(&self) -> bool {
         let is_untouched = self.log.latest_vote().is_none_or(|vote| {
             let is_own = !vote.committed && vote.leader_id.voted_for == self.member_id;
-            is_own && (vote.leader_id.term <= FOUNDING_TERM || self.is_as_restored())
+            is_own && (vote.leader_id.term <= FOUNDING_TERM || self.restored_vote == Some(vote))
         });
         is_untouched && self.has_derived_id && !planted!("raft-empty-member-votes")
     }
 
-    /// A restore can be repeated too. It resumes its source's term, and purges the only entry.
-    fn is_as_restored(&self) -> bool {
-        self.log.purged_index() == 1 && self.log.last_id().is_some_and(|id| id.index == 0)
+    /// Keeps a refusal from openraft, which would store its term. The member would then pass for
+    /// one with data.
+    pub(crate) fn check_answer(&self, answer: &VoteResponse<TypeConfig>) -> Result<(), Abstention> {
+        self.check_election(answer.last_log_id)?;
+        (answer.vote_granted || !self.is_possible())
+            .then_some(())
+            .ok_or(Abstention)
     }
 
-    /// Checks a request for a vote, or an answer to one, of a peer whose log ends at `last`.
-    /// openraft would store the term of either, and the member would then pass for one with data.
+    /// Whether this member may hold an election with a peer whose log ends at `last`.
     pub(crate) fn check_election(&self, last: Option<LogId>) -> Result<(), Abstention> {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         if !self.is_possible() || index(last) <= index(self.log.last_id()) {

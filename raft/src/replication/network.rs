@@ -140,7 +140,7 @@ impl Client {
         let response = rpc::decode_vote_response(frame.payload);
         let mut response = response.map_err(|error| malformed(&error))?;
         if let Some(history) = &self.peers.shared().history {
-            let checked = history.amnesia.check_election(response.last_log_id);
+            let checked = history.amnesia.check_answer(&response);
             checked.map_err(|error| malformed(&error))?;
         }
         response.vote = learnt(self.ends(), &request.vote, response.vote);
