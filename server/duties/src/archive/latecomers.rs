@@ -17,13 +17,18 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
-    let mut late = match owner.is_presumed {
-        true => grown_source(storage, own)?,
-        false => None,
+    let grown = || match owner.is_presumed {
+        true => grown_source(storage, own),
+        false => Ok(None),
     };
-    // An operator who has named the owner has preferred it to all that the archive had.
-    let may_be_late = has_looked || owner.is_presumed;
+    let mut late = grown()?;
+    // An operator who has named or forced the owner has preferred it to all that the archive had.
+    let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
     let moved = own.outlive_except(|other| {
+        if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
+            // The head that is about to be recorded may have arrived just now.
+            late = grown()?;
+        }
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -54,8 +59,8 @@ fn grown_source(storage: &Arc<dyn Storage>, own: &Timeline) -> Result<Option<Str
     if objects.iter().map(|it| it.to).max().max(head) <= Some(known) {
         return Ok(None);
     }
-    // The catalog leaves out a clone's objects. The folder may be in cold storage.
-    let has_grown = Catalog::read(source).map_or(true, |it| it.end() > known);
+    // The catalog leaves out a clone's objects.
+    let has_grown = Catalog::read(source)?.end() > known;
     Ok(has_grown.then_some(parent.timeline))
 }
 
@@ -66,18 +71,21 @@ fn is_unknown_predecessor(
     own: &Timeline,
     owner: &Owner,
 ) -> Result<bool, Error> {
-    // The record may be in cold storage.
-    let outlived_by = |it: &Timeline| it.outlived().unwrap_or_default();
     let mut owners = owner.line.iter().chain(&owner.undone_line);
-    let is_known = owners.any(|id| {
-        let former = Timeline::new(Arc::clone(storage), id);
-        id == other.id() || id != own.id() && outlived_by(&former).contains_key(other.id())
-    });
-    if is_known {
+    if owners.any(|it| it == other.id()) {
         return Ok(false);
     }
-    // Only an owner outlives others, so this needs no clock.
-    let outlived = outlived_by(other);
+    // Only an owner outlives others, so this needs no clock. The record may be in cold storage.
+    let outlived = other.outlived().unwrap_or_default();
     let has_owned = !outlived.is_empty() && !outlived.contains_key(own.id());
-    Ok(has_owned || other.has_ended_before(own)?)
+    if !has_owned && !other.has_ended_before(own)? {
+        return Ok(false);
+    }
+    for former in owner.line.iter().rev().skip(1) {
+        let known = Timeline::new(Arc::clone(storage), former).outlived()?;
+        if known.contains_key(other.id()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

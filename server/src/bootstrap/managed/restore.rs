@@ -161,7 +161,7 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
             format!("{error}. Put the folder back, or remove owner.json if its data is given up")
         }
         FoundingError::Emptied(_) => {
-            format!("{error}. Put the rest back, or remove the objects site-*.json to start anew")
+            format!("{error}. Put the rest back, or remove site-*.json if that data is given up")
         }
         _ => format!(
             "{}. Mend that, or stop this member, empty its directory, and make it a cluster of one \
