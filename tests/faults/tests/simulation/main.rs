@@ -362,7 +362,7 @@ fn rolled_back_volumes_overwrite_no_survivor() {
 #[test]
 fn a_founder_without_its_volume_elects_no_member_that_is_behind() {
     let late = Situation::LateVolume;
-    assert_harmless_unless(late, "raft-empty-member-votes", 1, "stale answer");
+    assert_harmless_unless(late, "raft-empty-member-votes", 22, "stale answer");
 }
 
 #[test]
