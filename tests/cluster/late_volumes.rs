@@ -196,7 +196,9 @@ async fn a_founder_of_which_no_peer_has_heard_waits_for_a_leader() {
     put(&cluster, 0, "key", "good").await;
     cluster.kill_all().unwrap();
     cluster.start_member(1).unwrap();
-    for _ in 0..2 {
+    // Its id stays a derived one.
+    for flags in [&[][..], &[MANAGED]] {
+        cluster.set_flags(2, flags).unwrap();
         cluster.start_member(2).unwrap();
         let process = cluster.process(2).unwrap();
         let waits = process.wait_output("votes only after a leader", wait::DEADLINE);

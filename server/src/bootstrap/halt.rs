@@ -125,8 +125,8 @@ impl Halt {
             StopReason::DataLost { .. } => format!(
                 "Its data directory is new, so it has forgotten the writes that it acknowledged. \
                  Mount its volume, and start it again. If the volume is lost, start the other \
-                 members, move the contents of --data-dir and --wal-dir aside, and run `quoinctl \
-                 member remove {member_id:x}` and `member add`"
+                 members, move the contents of --data-dir and --wal-dir aside, then {}",
+                self.rejoin_advice(member_id)
             ),
             _ => return reason.to_string(),
         };
@@ -140,11 +140,15 @@ impl Halt {
         text
     }
 
-    fn fork_advice(&self, member_id: u64, is_minority: bool) -> String {
-        let rejoin = match self.is_managed {
+    fn rejoin_advice(&self, member_id: u64) -> String {
+        match self.is_managed {
             true => "start the member again".to_owned(),
             false => format!("run `quoinctl member remove {member_id:x}` and `member add`"),
-        };
+        }
+    }
+
+    fn fork_advice(&self, member_id: u64, is_minority: bool) -> String {
+        let rejoin = self.rejoin_advice(member_id);
         let (source, marker) = (&self.source, self.path.display());
         let choices = match is_minority {
             true => format!(

@@ -33,6 +33,8 @@ use crate::peer::PeerNetwork;
 pub(super) struct Identity {
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
+    /// The cluster or an enrolment has given the member its id.
+    pub(super) has_joined: bool,
     /// The first membership, used by Raft on first boot only. Empty for a member
     /// that joined: it waits for the leader, however often it starts.
     pub(super) members: Vec<quoin_raft::Member>,
@@ -131,6 +133,7 @@ impl Identity {
         Self {
             cluster_id: ids.cluster_id,
             member_id: ids.member_id,
+            has_joined: ids.joined,
             members: members.collect(),
             contacts: config.other_peer_urls(),
         }

@@ -254,7 +254,7 @@ async fn open_and_start(
     }
     stores::pair(&config)?;
     let attributes = witness::attributes(&config, identity.member_id);
-    raft_config.witness = Some(witness::of(&config, &stores, attributes));
+    raft_config.witness = Some(witness::of(&config, &identity, &stores, attributes));
     let plan = Plan::new(
         &config,
         &identity,

@@ -195,7 +195,7 @@ impl SimulatedMember {
             name: config.name.clone(),
             client_urls: Vec::new(),
         };
-        raft.witness = Some(witness::of(&config, &stores, attributes.clone()));
+        raft.witness = Some(witness::of(&config, &identity, &stores, attributes.clone()));
         if config.force_new_cluster {
             raft.refused_members = forced::leave_alone(&identity, &log, &stores)?;
         }
@@ -366,6 +366,8 @@ fn identity(raft: &quoin_raft::Config) -> Identity {
     Identity {
         cluster_id: raft.cluster_id,
         member_id: raft.member_id,
+        // Only a managed member reads this, and the simulator enrols all of those.
+        has_joined: true,
         members: raft.members.clone(),
         contacts: raft.contacts.clone(),
     }

@@ -13,7 +13,7 @@ use quoin_store::mvcc::{
     lineage::{Ancestry, EpochId, Point, founding},
 };
 
-use super::stores::Stores;
+use super::{identity::Identity, stores::Stores};
 
 #[derive(Debug)]
 struct MemberWitness {
@@ -21,12 +21,14 @@ struct MemberWitness {
     cluster: Cluster,
     attributes: MemberAttributes,
     peer_urls: Vec<String>,
-    is_managed: bool,
+    /// The member has drawn its id. One that an operator has restored or bootstrapped has not.
+    is_enrolled: bool,
 }
 
 /// The witness of a process that is going to publish `attributes`.
 pub(super) fn of(
     config: &ServerConfig,
+    identity: &Identity,
     stores: &Stores,
     attributes: MemberAttributes,
 ) -> Arc<dyn Witness> {
@@ -35,7 +37,7 @@ pub(super) fn of(
         cluster: stores.cluster.clone(),
         attributes,
         peer_urls: texts(&config.advertise_peer_urls),
-        is_managed: config.extended().manages_membership,
+        is_enrolled: config.extended().manages_membership && identity.has_joined,
     })
 }
 
@@ -98,7 +100,7 @@ impl Witness for MemberWitness {
     }
 
     fn has_derived_id(&self) -> bool {
-        !self.is_managed
+        !self.is_enrolled
     }
 
     fn advertises(&self, peer_urls: &[String]) -> bool {
