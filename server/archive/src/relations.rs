@@ -237,7 +237,7 @@ impl Timeline {
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn outlive_others(&self) -> Result<Vec<String>, Error> {
-        self.outlive_except(|_| Ok(false))
+        self.outlive(true, |_| Ok(false))
     }
 
     /// Whether this timeline began, and had its last upload, before `later` began.
@@ -257,6 +257,15 @@ impl Timeline {
     /// The storage failed, or a format is a later one.
     pub fn outlive_except(
         &self,
+        is_spared: impl FnMut(&Self) -> Result<bool, Error>,
+    ) -> Result<Vec<String>, Error> {
+        self.outlive(false, is_spared)
+    }
+
+    /// Unless it `lists_all`, it lists only the timelines whose heads have moved.
+    fn outlive(
+        &self,
+        lists_all: bool,
         mut is_spared: impl FnMut(&Self) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
         let mut others = self.others()?.peekable();
@@ -265,13 +274,16 @@ impl Timeline {
         }
         let (mut outlived, mut moved) = (self.outlived()?, Vec::new());
         for other in others {
-            let end = match other.head() {
-                Ok(Some(head)) => head.end.unwrap_or_default(),
+            let known = outlived.get(other.id()).copied();
+            let end = match other.head().map(|head| Some(head?.end.unwrap_or_default())) {
+                Ok(Some(end)) if Some(end) <= known && !lists_all => continue,
+                // The head may be older than the last segments.
+                Ok(Some(end)) => other.listed_end(end)?,
                 Err(error @ Error::Format { .. }) => return Err(error),
                 // The folder may be in cold storage, where its names can still be listed.
-                _ => other.listed_end(outlived.get(other.id()).copied().unwrap_or_default())?,
+                _ => other.listed_end(known.unwrap_or_default())?,
             };
-            if outlived.get(other.id()) < Some(&end) && !is_spared(&other)? {
+            if known < Some(end) && !is_spared(&other)? {
                 outlived.insert(other.id().to_owned(), end);
                 moved.push(other.id().to_owned());
             }
@@ -283,7 +295,10 @@ impl Timeline {
     }
 
     /// The end of the last object, if that is after `known`.
-    fn listed_end(&self, known: Position) -> Result<Position, Error> {
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn listed_end(&self, known: Position) -> Result<Position, Error> {
         let objects = [self.bases()?, self.segments(known, Position::MAX)?].concat();
         Ok(objects.iter().map(|it| it.to).fold(known, Position::max))
     }

@@ -233,7 +233,7 @@ async fn a_timeline_that_returns_after_an_empty_start_is_no_copy() {
 }
 
 #[tokio::test]
-async fn segments_that_return_after_the_restore_are_reported_without_checks() {
+async fn objects_that_return_after_the_restore_are_reported_without_checks() {
     let mut site = production().await;
     site.wait_object("owner.json").await;
     site.cluster.terminate(0).await.unwrap();
@@ -250,10 +250,17 @@ async fn segments_that_return_after_the_restore_are_reported_without_checks() {
 
     fs::rename(site.path("early"), &folder).unwrap();
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    let contest_ends = async || {
+        wait_gauge(&site.cluster, "owner", |it| it == 0).await;
+        let new = site.wait_roles(&["rival", "rival"]).await.remove(1);
+        site.run(&format!("archive take-over archive --timeline={new}"), 0);
+        wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    };
+    fs::write(folder.join("standby.json"), "true").unwrap();
+    contest_ends().await;
+    // As `cp -n` does, which keeps the stale head.
+    fs::copy(site.head(), site.path("whole/timeline.json")).unwrap();
     fs::rename(&folder, site.path("early")).unwrap();
     fs::rename(site.path("whole"), &folder).unwrap();
-    wait_gauge(&site.cluster, "owner", |it| it == 0).await;
-    let new = site.wait_roles(&["rival", "rival"]).await.remove(1);
-    site.run(&format!("archive take-over archive --timeline={new}"), 0);
-    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    contest_ends().await;
 }

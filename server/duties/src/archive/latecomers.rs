@@ -5,9 +5,12 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Error, Owner, Storage, Timeline};
+use quoin_archive::{Error, Owner, Parent, Storage, Timeline};
 use quoin_offline::archive::Catalog;
 use quoin_store::mvcc::change_set::Position;
+
+/// The last former owners that each look lists.
+const FORMERS_MAX: usize = 4;
 
 /// Makes the other timelines copies, and returns those that have moved. A latecomer contests the
 /// `owner` instead. `has_looked` is false at the first look of the timeline `own`. Blocks.
@@ -17,13 +20,13 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
-    let grown = || match owner.is_presumed {
-        true => grown_source(storage, own),
+    // An operator who has named or forced the owner has preferred it to all that the archive had.
+    let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
+    let grown = || match may_be_late {
+        true => grown_former(storage, own, owner),
         false => Ok(None),
     };
     let mut late = grown()?;
-    // An operator who has named or forced the owner has preferred it to all that the archive had.
-    let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
     let moved = own.outlive_except(|other| {
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
@@ -46,22 +49,62 @@ pub(super) fn outlive(
     Ok(moved)
 }
 
-/// The timeline that `own` was restored from, if it now has writes that the restore did not see.
-fn grown_source(storage: &Arc<dyn Storage>, own: &Timeline) -> Result<Option<String>, Error> {
-    let Some(parent) = own.source()?.map(|it| it.parent) else {
+/// A former owner that has objects which its successors did not see.
+fn grown_former(
+    storage: &Arc<dyn Storage>,
+    own: &Timeline,
+    owner: &Owner,
+) -> Result<Option<String>, Error> {
+    let open = |id: &String| Timeline::new(Arc::clone(storage), id);
+    let line = Vec::from_iter(owner.line.iter().rev().take(1 + FORMERS_MAX).map(open));
+    let Some(predecessor) = line.get(1) else {
         return Ok(None);
     };
-    let seen = own.outlived()?.get(&parent.timeline).copied();
-    let known = parent.position().max(seen.unwrap_or_default());
-    let source = Timeline::new(Arc::clone(storage), &parent.timeline);
-    let objects = [source.bases()?, source.segments(known, Position::MAX)?].concat();
-    let head = source.head().ok().flatten().and_then(|it| it.end);
-    if objects.iter().map(|it| it.to).max().max(head) <= Some(known) {
-        return Ok(None);
+    // A former owner's records may be in cold storage.
+    let mut seen = predecessor.outlived().unwrap_or_default();
+    seen.extend(own.outlived()?);
+    let restored = own
+        .source()?
+        .map(|it| it.parent)
+        .filter(|_| owner.is_presumed);
+    for (child, former) in line.iter().zip(&line[1..]) {
+        let restored = restored.as_ref().filter(|it| it.timeline == former.id());
+        // The restore would have waited until an operator had deleted these records.
+        let has_objected = || Ok::<_, Error>(former.has_standby()? || former.is_superseded()?);
+        let known = seen
+            .get(former.id())
+            .copied()
+            .max(restored.map(Parent::position));
+        let is_late = match (known, restored) {
+            (None, _) => false,
+            (Some(known), Some(_)) => {
+                has_objected().unwrap_or(false) || has_grown(former, child, known)?
+            }
+            // A cluster that an operator has replaced may still run.
+            (Some(known), None) => {
+                has_grown(former, child, known)? && former.has_ended_before(child)?
+            }
+        };
+        if is_late {
+            return Ok(Some(former.id().to_owned()));
+        }
     }
+    Ok(None)
+}
+
+/// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.
+fn has_grown(former: &Timeline, child: &Timeline, known: Position) -> Result<bool, Error> {
+    let head = former.head().ok().flatten().and_then(|it| it.end);
+    if head <= Some(known) && former.listed_end(known)? <= known {
+        return Ok(false);
+    }
+    // Releases before 0.12.11 recorded only the head, which may lack the last segment.
+    let parent = child.parent()?.or(child.source()?.map(|it| it.parent));
+    let shared = parent
+        .filter(|it| it.timeline == former.id())
+        .map(|it| it.position());
     // The catalog leaves out a clone's objects.
-    let has_grown = Catalog::read(source)?.end() > known;
-    Ok(has_grown.then_some(parent.timeline))
+    Ok(Catalog::read(former.clone())?.end() > known.max(shared.unwrap_or_default()))
 }
 
 /// Whether `other` ran before `own`, and no owner has known of it.
