@@ -69,6 +69,15 @@ impl Failure {
         self
     }
 
+    /// For a command that has no `--consistency`, which a standby's refusal suggests.
+    pub(crate) fn needing_primary(mut self) -> Self {
+        if self.kind == Some(ServerErrorKind::Standby) {
+            "Next: this command has no serializable form, so name the primary in --endpoints"
+                .clone_into(&mut self.diagnosis);
+        }
+        self
+    }
+
     /// Wraps the server's words: `context (words)`.
     pub(crate) fn within(context: &str, error: &Error) -> Self {
         Self::new(STATUS_ERROR, format!("{context} ({})", describe(error))).because(error)

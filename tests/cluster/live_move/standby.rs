@@ -30,6 +30,11 @@ async fn a_switch_and_its_reverse_lose_nothing() {
                 .unwrap_err()
                 .contains("--consistency=s")
         );
+        assert!(
+            ctl(standby, "history k")
+                .unwrap_err()
+                .contains("name the primary")
+        );
         // The client finds the source, although the last list of members has displaced it.
         let write = async || client.put(("other", "")).await.map_err(|it| it.to_string());
         wait::until("a write", wait::DEADLINE, write).await.unwrap();
