@@ -103,6 +103,7 @@ pub(crate) enum Concern {
     LargeRevision,
     EtcdQuota,
     Pace,
+    SlowLink,
     OldRelease,
     Silence,
 }

@@ -201,7 +201,9 @@ impl Mirror<'_> {
     /// Raises a missing fence, unless the operator allows it to be down.
     async fn check_fence(&mut self, etcd: &Arc<Connection>) -> Result<()> {
         let Guarding { session, fence, .. } = self.guarding;
+        let began = Instant::now();
         let (standing, others) = fence.sort_alarms(etcd).await?;
+        self.round_trip = began.elapsed();
         let other = fence::refuse_others(&others).err();
         session.set_concern(Concern::Alarm, other.map(|it| it.to_string()));
         self.is_fenced = !standing.is_empty();

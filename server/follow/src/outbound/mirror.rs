@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::backlog::{self, Revision};
+use super::bandwidth::{SendWindow, sent_bytes};
 use super::transaction::{self, BATCH_REVISIONS_MAX};
 use super::{renewals::Renewals, window::Guarding};
 use crate::error::{Error, Result};
@@ -50,6 +51,9 @@ pub(super) struct Mirror<'a> {
     pub(super) unsettled_until: Instant,
     /// Read from the store, and kept between rounds. etcd may have the first ones.
     backlog: Vec<Revision>,
+    /// Of this round's first call, which etcd commits like a write.
+    pub(super) round_trip: Duration,
+    window: SendWindow,
     /// Lowered if etcd has smaller limits than its defaults.
     batch_revisions_max: usize,
     /// etcd has compacted at least this far.
@@ -91,6 +95,8 @@ impl<'a> Mirror<'a> {
             knows_leases: false,
             swept_leases_count: 0,
             backlog: Vec::new(),
+            round_trip: Duration::ZERO,
+            window: SendWindow::FIRST,
             batch_revisions_max: BATCH_REVISIONS_MAX,
             compact_revision: 1,
             uncompacted_bytes: 0,
@@ -192,7 +198,9 @@ impl<'a> Mirror<'a> {
         // Such a lease can be replaced only between two batches, once its old keys are gone.
         let is_plain = |it: &&Revision| !it.leases().any(|id| self.has_other_ttl(id));
         let later = revisions.iter().take(self.batch_revisions_max).skip(1);
-        let allowed = &revisions[..=later.take_while(is_plain).count()];
+        let allowed = self
+            .window
+            .limit(&revisions[..=later.take_while(is_plain).count()]);
         &allowed[..transaction::batch_count(allowed)]
     }
 
@@ -218,8 +226,11 @@ impl<'a> Mirror<'a> {
         .await;
         let limit = self.guarding.session.proposer.timeout();
         let send = |_| etcd.call_encoded(path::TXN, request.clone(), limit);
-        let mut reached = self.revision;
-        for reply in join_all((0..batch.len()).map(send)).await {
+        let (mut reached, began) = (self.revision, Instant::now());
+        let replies = join_all((0..batch.len()).map(send)).await;
+        let delay = began.elapsed().saturating_sub(self.round_trip);
+        self.window.adapt(sent_bytes(batch), delay);
+        for reply in replies {
             let reply = match reply {
                 Err(error) if is_over_limit(&error) && batch.len() > 1 => {
                     self.batch_revisions_max = batch.len() / 2;

@@ -1,6 +1,7 @@
 //! After a cut from etcd, the leader keeps etcd fenced, and replays its changes for a rollback.
 
 mod backlog;
+mod bandwidth;
 mod guard;
 pub(crate) mod last_shared;
 mod leases;

@@ -5,11 +5,12 @@ use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, tim
 use quoin_base::blocking;
 use tokio::time::{Instant, sleep};
 
+use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes};
 use super::guard::{close, closing};
 use super::{backlog, mirror::room_below, transaction};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK};
-use crate::source::{Connection, census, fence, path};
+use crate::source::{Connection, census, fence};
 use crate::{notes::Note, session::Session};
 
 /// The newest revisions, from which the pace of all is estimated.
@@ -17,9 +18,6 @@ const SAMPLE_REVISIONS: i64 = 256;
 /// What a copy of a batch costs etcd, beside the round trip that it shares with the others.
 /// Source: docs/benchmarks/move.md, where three members share two processors.
 const REVISION_SECONDS: f64 = 0.0015;
-/// The size and the interval of the requests that time the link. Lease renewals wait behind them.
-const PROBE_BYTES: usize = 64 << 10;
-const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The shares of the room for data at which held history is reported, and given up.
 const WARNING_PERCENT: u64 = 70;
 const CLOSING_PERCENT: u64 = 90;
@@ -30,8 +28,16 @@ const NOTICE_MILLIS: u128 = 600_000;
 /// The precision of the backlog's size.
 const STRETCH_BYTES: i64 = 256 << 10;
 
-/// The surveyed backlog in stretches, each with its last revision and its bytes.
-type Sizes = VecDeque<(i64, i64)>;
+/// The surveyed backlog in stretches, oldest first.
+type Sizes = VecDeque<Stretch>;
+
+#[derive(Debug, Default)]
+struct Stretch {
+    last_revision: i64,
+    bytes: i64,
+    /// Of its largest revision.
+    request_bytes: usize,
+}
 
 /// Revisions a second on both sides.
 #[derive(Clone, Copy, Debug)]
@@ -58,21 +64,21 @@ impl Pace {
         let sample = backlog::read(&local.store, after, newest).await;
         let sample = sample.unwrap_or_default();
         let (mut rest, mut trips_count, mut leases) = (&sample[..], 0, BTreeSet::new());
-        let mut sent_bytes = 0;
+        let byte_seconds = match sent_bytes(&sample) {
+            ..PROBE_BYTES_MAX => 0.0,
+            _ => byte_seconds(local, etcd).await?,
+        };
+        let (window, mut bytes) = (SendWindow::of(byte_seconds), 0);
         while !rest.is_empty() {
             let (batch, known_count);
-            (batch, rest) = rest.split_at(transaction::batch_count(rest));
-            // Each copy has the whole batch.
-            sent_bytes += batch.len() * batch.iter().map(|it| it.bytes).sum::<usize>();
+            (batch, rest) = rest.split_at(transaction::batch_count(window.limit(rest)));
+            bytes += sent_bytes(batch);
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
             trips_count += 1 + usize::from(leases.len() > known_count);
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
-        let upload = match sent_bytes {
-            ..PROBE_BYTES => 0.0,
-            _ => byte_seconds(local, etcd).await? * sent_bytes as f64 / sample.len() as f64,
-        };
+        let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;
         Ok(Self {
             round_trip,
             write_rate: local.write_rate(),
@@ -99,28 +105,6 @@ impl Pace {
             seconds => format!("about {:.0} minutes", seconds / 60.0),
         })
     }
-}
-
-/// The time that a byte takes on the link to etcd, by a padded request for its status.
-async fn byte_seconds(local: &Local, etcd: &Connection) -> Result<f64> {
-    if let Some((at, seconds)) = *local.upload_pace.lock()
-        && at.elapsed() < PROBE_INTERVAL
-    {
-        return Ok(seconds);
-    }
-    let mut times = [Duration::MAX; 2];
-    // One call alone may have met a stall.
-    for is_padded in [false, true, false, true] {
-        // etcd skips the unknown field.
-        let padding = vec![0_u8; PROBE_BYTES * usize::from(is_padded)];
-        let began = Instant::now();
-        etcd.call::<()>(path::STATUS, &padding).await?;
-        let time = &mut times[usize::from(is_padded)];
-        *time = began.elapsed().min(*time);
-    }
-    let seconds = times[1].saturating_sub(times[0]).as_secs_f64() / PROBE_BYTES as f64;
-    *local.upload_pace.lock() = Some((Instant::now(), seconds));
-    Ok(seconds)
 }
 
 /// Runs until dropped.
@@ -152,6 +136,7 @@ pub(super) async fn run(session: &Session) -> Infallible {
     }
     for concern in [
         Concern::Pace,
+        Concern::SlowLink,
         Concern::LargeRevision,
         Concern::EtcdQuota,
         Concern::Space,
@@ -223,7 +208,8 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         };
         for revision in revisions {
             let (number, bytes) = (revision.number, revision.bytes);
-            if bytes > bytes_max && transaction::deleted_range(&revision).is_none() {
+            let request_bytes = transaction::deleted_range(&revision).map_or(bytes, |_| 0);
+            if request_bytes > bytes_max {
                 let text = format!(
                     "revision {number} needs a request of {bytes} bytes; before a rollback, \
                      restart etcd's members with a --max-request-bytes of {}",
@@ -234,9 +220,13 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
             }
             *surveyed = number;
             let stretch = sizes
-                .pop_back_if(|it| it.1 < STRETCH_BYTES)
+                .pop_back_if(|it| it.bytes < STRETCH_BYTES)
                 .unwrap_or_default();
-            sizes.push_back((number, stretch.1 + bytes as i64));
+            sizes.push_back(Stretch {
+                last_revision: number,
+                bytes: stretch.bytes + bytes as i64,
+                request_bytes: stretch.request_bytes.max(request_bytes),
+            });
         }
     }
     Ok(())
@@ -249,13 +239,13 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     let time = pace.rollback_time(backlog as f64);
     session.set_concern(Concern::Pace, time.clone().err());
     (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
+    let mirrored = session.mark().mirrored_revision;
+    sizes.retain(|it| it.last_revision > mirrored);
+    session.set_concern(Concern::SlowLink, slow_link(session, &etcd, sizes).await?);
     // The replay compacts etcd too, so at least these revisions must fit.
-    let floor = session
-        .mark()
-        .mirrored_revision
-        .max(session.store.compact_revision());
-    sizes.retain(|it| it.0 > floor);
-    let (bytes, mut problem) = (sizes.iter().map(|it| it.1).sum::<i64>(), None);
+    let compacted = session.store.compact_revision();
+    let kept = sizes.iter().filter(|it| it.last_revision > compacted);
+    let (bytes, mut problem) = (kept.map(|it| it.bytes).sum::<i64>(), None);
     if bytes > BACKLOG_BYTES_SMALL
         && let Some(quota) = census::quota_bytes(session.link()?, etcd.position).await
         && bytes * 3 / 2 > room_below(&etcd, quota).await?
@@ -267,6 +257,27 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     }
     session.set_concern(Concern::EtcdQuota, problem);
     Ok(())
+}
+
+/// A revision cannot be split, so it may outlast its call, or a lease that waits behind it.
+async fn slow_link(session: &Session, etcd: &Connection, sizes: &Sizes) -> Result<Option<String>> {
+    let bytes = sizes.iter().map(|it| it.request_bytes).max().unwrap_or(0);
+    if bytes < PROBE_BYTES_MAX {
+        return Ok(None);
+    }
+    let seconds = bytes as f64 * byte_seconds(session, etcd).await?;
+    let slacks = session
+        .lease_ttls()
+        .into_iter()
+        .map(|(_, ttl)| ttl as f64 * 2.0 / 3.0);
+    let limit = slacks.fold(session.proposer.timeout().as_secs_f64(), f64::min);
+    Ok((seconds > limit).then(|| {
+        format!(
+            "a revision of {bytes} bytes needs about {seconds:.0} s on the link to etcd, so its \
+             call or a lease may run out; a rollback needs a faster link, or a stop and `quoinctl \
+             export --to-etcd`"
+        )
+    }))
 }
 
 #[cfg(test)]
