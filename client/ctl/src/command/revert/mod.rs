@@ -96,7 +96,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             0,
         );
     }
-    if requests.len() > 1 {
+    if in_parts {
         room::check(&client, &requests, plan.is_from_history).await?;
     }
     if !is_sure {

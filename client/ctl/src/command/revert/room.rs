@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use quoin_client::proto::quoinapipb::RevertRequest;
 use quoin_client::{Client, Error};
 use tokio::time::timeout;
@@ -14,6 +14,12 @@ use crate::one_member::{self, Proof};
 
 /// What the server charges for a put beside its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
+/// What a deletion stores beside its key, at most.
+const TOMBSTONE_BYTES: usize = 64;
+/// What a member's log keeps of the parts.
+const LOG_BYTES_MAX: i64 = 512 << 20;
+/// With less free space, the quota may count the files' size (docs/storage.md).
+const AMPLE_BYTES: i64 = LOG_BYTES_MAX + (272 << 20);
 /// `--manage-space` compacts from this share of the quota.
 const MANAGED_PERCENT_MAX: i64 = 80;
 /// A member that is down must not hold up the revert for longer.
@@ -25,11 +31,8 @@ pub(super) async fn check(
     requests: &[RevertRequest],
     is_from_history: bool,
 ) -> Result<(), Failure> {
-    let pairs = requests.iter().flat_map(|request| &request.pairs);
-    let bytes: usize = pairs
-        .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
-        .sum();
-    let mut rooms = vec![Room::ask(client, is_from_history).await?];
+    let growth = Growth::of(requests, is_from_history);
+    let mut rooms = vec![Room::ask(client, growth).await?];
     // Each member has its own flags, and any of them can compact or raise the alarm for all.
     let list = client.member_list(MemberListRequest::default()).await?;
     let (cluster_id, asked_id) = (
@@ -41,7 +44,7 @@ pub(super) async fn check(
         let alone = one_member::reach(client, member, cluster_id, Proof::Alive)
             .await
             .ok()?;
-        Room::ask(&alone, is_from_history).await.ok()
+        Room::ask(&alone, growth).await.ok()
     };
     let others = list.members.iter().filter(is_due);
     let answers = others.map(async |member| (member, timeout(MEMBER_TIMEOUT, ask(member)).await));
@@ -54,44 +57,123 @@ pub(super) async fn check(
             )),
         }
     }
-    let Some(room) = rooms.iter().find(|it| it.bytes <= bytes as i64) else {
-        return Ok(());
-    };
-    let text = format!(
-        "nothing was changed: the revert needs {bytes} bytes, and {} leaves {} on member {:x}; \
-         raise --quota-backend-bytes, because a compaction would drop the old values",
-        room.limit, room.bytes, room.member_id
-    );
-    Err(Failure::new(STATUS_ERROR, text))
+    match rooms.into_iter().find_map(|it| it.shortage) {
+        Some(text) => Err(Failure::new(
+            STATUS_ERROR,
+            format!("nothing was changed: {text}"),
+        )),
+        None => Ok(()),
+    }
 }
 
-/// What a revert may add to one member's store.
-struct Room {
-    member_id: u64,
-    limit: &'static str,
+/// What a revert adds to each member's store.
+#[derive(Clone, Copy)]
+struct Growth {
     bytes: i64,
+    /// The files hold each key twice.
+    file_bytes: i64,
+    is_from_history: bool,
 }
 
-impl Room {
-    async fn ask(member: &Client, is_from_history: bool) -> Result<Self, Error> {
-        let status = member.status(StatusRequest {}).await?;
-        let metrics = Metrics(member.metrics().await.unwrap_or_default());
+impl Growth {
+    fn of(requests: &[RevertRequest], is_from_history: bool) -> Self {
+        let puts = requests.iter().flat_map(|it| &it.pairs);
+        let puts = puts.map(|it| (it.key.len(), it.value.len() + PUT_OVERHEAD_BYTES));
+        let deletions = requests.iter().flat_map(|it| &it.deletions);
+        let all = puts.chain(deletions.map(|key| (key.len(), TOMBSTONE_BYTES)));
+        let (keys, rest) = all.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        Self {
+            bytes: (keys + rest) as i64,
+            file_bytes: (2 * keys + rest) as i64,
+            is_from_history,
+        }
+    }
+
+    /// Why it does not fit the member with this status and these metrics.
+    fn shortage(self, status: &StatusResponse, metrics: &Metrics) -> Option<String> {
         let member_id = status.header.unwrap_or_default().member_id;
         // With --listen-client-http-urls or a load balancer, the metrics may not be this member's.
-        let may_be_managed = metrics.member_id() != Some(member_id)
-            || metrics.value("quoin_space_compactions_total").is_some();
+        let is_own = metrics.member_id() == Some(member_id);
+        let figure = |name| Some(metrics.value(name).filter(|it| is_own && !it.is_nan())? as i64);
+        let free_bytes = figure("quoin_volume_available_bytes").unwrap_or(i64::MAX);
+        let volume_bytes = self.file_bytes + self.bytes.min(LOG_BYTES_MAX);
+        if volume_bytes >= free_bytes {
+            return Some(format!(
+                "the revert and its log need {volume_bytes} bytes, and the volume of member \
+                 {member_id:x} has {free_bytes} free; enlarge it, or revert a smaller prefix"
+            ));
+        }
+        let may_be_managed = !is_own || figure("quoin_space_compactions_total").is_some();
         let (limit, limit_bytes) = match status.db_size_quota {
-            ..=0 => ("no quota", i64::MAX),
-            quota if may_be_managed && is_from_history => (
+            ..=0 => return None,
+            quota if may_be_managed && self.is_from_history => (
                 "the threshold of --manage-space",
                 quota / 100 * MANAGED_PERCENT_MAX,
             ),
             quota => ("the quota", quota),
         };
-        Ok(Self {
-            member_id,
-            limit,
-            bytes: (limit_bytes - status.db_size_in_use).max(0),
+        let (bytes, used_bytes) = match figure("quoin_quota_used_bytes") {
+            _ if free_bytes - volume_bytes < AMPLE_BYTES => (self.file_bytes, status.db_size),
+            used_bytes => (self.bytes, used_bytes.unwrap_or(status.db_size_in_use)),
+        };
+        let left_bytes = (limit_bytes - used_bytes).max(0);
+        (left_bytes <= bytes).then(|| {
+            format!(
+                "the revert needs {bytes} bytes, and {limit} leaves {left_bytes} on member \
+                 {member_id:x}; raise --quota-backend-bytes, because a compaction would drop the \
+                 old values"
+            )
         })
+    }
+}
+
+/// One member's answer.
+struct Room {
+    member_id: u64,
+    shortage: Option<String>,
+}
+
+impl Room {
+    async fn ask(member: &Client, growth: Growth) -> Result<Self, Error> {
+        let status = member.status(StatusRequest {}).await?;
+        let metrics = Metrics(member.metrics().await.unwrap_or_default());
+        Ok(Self {
+            member_id: status.header.unwrap_or_default().member_id,
+            shortage: growth.shortage(&status, &metrics),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletions_need_room_in_the_quota_and_on_the_volume() {
+        let request = RevertRequest {
+            deletions: vec![vec![0; 1000].into()],
+            ..Default::default()
+        };
+        let growth = Growth::of(&[request], true);
+        let status = StatusResponse {
+            db_size: 9000,
+            db_size_in_use: 9000,
+            db_size_quota: 10_000,
+            ..Default::default()
+        };
+        for (used, free, sign) in [
+            (6000, "1e12", "fits"),
+            (6000, "NaN", "fits"),
+            (7000, "1e12", "--manage-space leaves 1000"),
+            (6000, "1e8", "needs 2064 bytes"),
+            (6000, "3000", "has 3000 free"),
+        ] {
+            let metrics = Metrics(format!(
+                "etcd_server_id{{server_id=\"0\"}} 1\nquoin_space_compactions_total 0\n\
+                 quoin_quota_used_bytes {used}\nquoin_volume_available_bytes {free}"
+            ));
+            let found = growth.shortage(&status, &metrics).unwrap_or("fits".into());
+            assert!(found.contains(sign), "{found}");
+        }
     }
 }
