@@ -42,6 +42,12 @@ impl Verb {
         }
         self.check_alarms(&etcd).await?;
         self.check_clients(&etcd, None).await?;
+        let slow_link = (session.figures.borrow().concerns)
+            .get(&Concern::SlowLink)
+            .cloned();
+        if let Some(problem) = slow_link {
+            self.note(Kind::Obstacle, problem);
+        }
         let is_fenced = !guarding.may_write();
         if is_fenced {
             self.check_fenced_hashes().await?;
@@ -85,12 +91,14 @@ impl Verb {
         let pace = Pace::estimate(&local, etcd).await?;
         let mut figures = local.figures.borrow().clone();
         figures.concerns.remove(&Concern::Pace);
+        let is_link_slow = figures.concerns.remove(&Concern::SlowLink).is_some();
         let problems = figures.concerns.into_values().chain([figures.problem]);
         for problem in problems.filter(|it| !it.is_empty()) {
             self.note(Kind::Warning, problem);
         }
         let backlog = local.revision() - local.mark().mirrored_revision;
         match pace.rollback_time(backlog as f64) {
+            Ok(_) if is_link_slow => {}
             Ok(time) => self.note(
                 Kind::Ok,
                 format!("etcd lacks {backlog} revisions, and their replay would take {time}"),
