@@ -268,12 +268,9 @@ impl Timeline {
         lists_all: bool,
         mut is_spared: impl FnMut(&Self) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
-        let mut others = self.others()?.peekable();
-        if others.peek().is_none() {
-            return Ok(Vec::new());
-        }
         let (mut outlived, mut moved) = (self.outlived()?, Vec::new());
-        for other in others {
+        // A short listing must not hide a timeline that is known to be there.
+        for other in self.others(outlived.keys())? {
             let known = outlived.get(other.id()).copied();
             let end = match other.head().map(|head| Some(head?.end.unwrap_or_default())) {
                 Ok(Some(end)) if Some(end) <= known && !lists_all => continue,
@@ -332,6 +329,14 @@ mod tests {
 
     use super::*;
     use crate::storage::Memory;
+
+    #[test]
+    fn a_known_timeline_is_visited_although_the_listing_lacks_it() {
+        let own = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        let known = [Timeline::new_id(2), own.id().to_owned(), "..".to_owned()];
+        let others = own.others(known.iter()).unwrap();
+        assert_eq!(Vec::from_iter(others.iter().map(Timeline::id)), [&known[0]]);
+    }
 
     #[test]
     fn a_recorded_timeline_is_superseded_until_it_reports_a_later_phase() {

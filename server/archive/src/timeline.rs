@@ -178,11 +178,21 @@ impl Timeline {
         self.delete(segments)
     }
 
-    /// The other timelines of the archive.
-    pub(crate) fn others(&self) -> Result<impl Iterator<Item = Self>, Error> {
-        Ok(Self::all(&self.storage)?
-            .into_iter()
-            .filter(|it| it.id != self.id))
+    /// The other timelines of the archive: the listed ones, and the `known` ones.
+    pub(crate) fn others<'a>(
+        &self,
+        known: impl Iterator<Item = &'a String>,
+    ) -> Result<Vec<Self>, Error> {
+        let mut all = Self::all(&self.storage)?;
+        all.extend(
+            known
+                .filter(|id| is_id(id))
+                .map(|id| Self::new(Arc::clone(&self.storage), id)),
+        );
+        all.sort_by(|one, other| one.id().cmp(other.id()));
+        all.dedup_by(|one, other| one.id() == other.id());
+        all.retain(|it| it.id() != self.id());
+        Ok(all)
     }
 
     pub(crate) fn exists(&self, name: &str) -> Result<bool, Error> {

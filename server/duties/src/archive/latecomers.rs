@@ -20,17 +20,13 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
-    // An operator who has named or forced the owner has preferred it to all that the archive had.
+    // An operator who has named or forced the owner has preferred it to the timelines there.
     let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
-    let grown = || match may_be_late {
-        true => grown_former(storage, own, owner),
-        false => Ok(None),
-    };
-    let mut late = grown()?;
+    let mut late = grown_former(storage, own, owner)?;
     let moved = own.outlive_except(|other| {
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
-            late = grown()?;
+            late = grown_former(storage, own, owner)?;
         }
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
