@@ -268,8 +268,8 @@ async fn slow_link(session: &Session, etcd: &Connection, sizes: &Sizes) -> Resul
     let seconds = bytes as f64 * byte_seconds(session, etcd).await?;
     let slacks = session
         .lease_ttls()
-        .into_iter()
-        .map(|(_, ttl)| ttl as f64 * 2.0 / 3.0);
+        .into_values()
+        .map(|ttl| ttl as f64 * 2.0 / 3.0);
     let limit = slacks.fold(session.proposer.timeout().as_secs_f64(), f64::min);
     Ok((seconds > limit).then(|| {
         format!(
