@@ -210,12 +210,7 @@ impl Owner {
     /// # Errors
     /// The storage failed.
     pub fn all_timelines(&self, storage: &Arc<dyn Storage>) -> Result<Vec<Timeline>, Error> {
-        let mut all = Timeline::all(storage)?;
-        let named = self.named_timelines();
-        all.extend(named.map(|id| Timeline::new(Arc::clone(storage), id)));
-        all.sort_by(|one, other| one.id().cmp(other.id()));
-        all.dedup_by(|one, other| one.id() == other.id());
-        Ok(all)
+        Timeline::all_with(storage, self.named_timelines())
     }
 
     fn named_timelines(&self) -> impl Iterator<Item = &str> {

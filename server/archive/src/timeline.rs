@@ -178,19 +178,25 @@ impl Timeline {
         self.delete(segments)
     }
 
+    /// The listed timelines and the `named` ones, by id.
+    pub(crate) fn all_with<'a>(
+        storage: &Arc<dyn Storage>,
+        named: impl Iterator<Item = &'a str>,
+    ) -> Result<Vec<Self>, Error> {
+        let mut all = Self::all(storage)?;
+        all.extend(named.map(|id| Self::new(Arc::clone(storage), id)));
+        all.sort_by(|one, other| one.id().cmp(other.id()));
+        all.dedup_by(|one, other| one.id() == other.id());
+        Ok(all)
+    }
+
     /// The other timelines of the archive: the listed ones, and the `known` ones.
     pub(crate) fn others<'a>(
         &self,
         known: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<Self>, Error> {
-        let mut all = Self::all(&self.storage)?;
-        all.extend(
-            known
-                .filter(|id| is_id(id))
-                .map(|id| Self::new(Arc::clone(&self.storage), id)),
-        );
-        all.sort_by(|one, other| one.id().cmp(other.id()));
-        all.dedup_by(|one, other| one.id() == other.id());
+        let known = known.map(String::as_str).filter(|id| is_id(id));
+        let mut all = Self::all_with(&self.storage, known)?;
         all.retain(|it| it.id() != self.id());
         Ok(all)
     }
