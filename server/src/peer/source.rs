@@ -2,11 +2,13 @@
 
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::task::{Context, Poll};
-use std::{io, time::Duration};
+use std::{io, io::Read, time::Duration};
 
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HOST};
 use http_body_util::{BodyExt, Empty, Limited};
 use quoin_base::config::{FollowConfig, Url};
 use quoin_follow::{
@@ -79,18 +81,37 @@ impl SourceDialer {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(connector.call(Uri::default()).await?).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = http::Request::get(path).header(http::header::HOST, host);
+        // In the rollback window, plain metrics would take 1 Mbit/s for each member.
+        let request = http::Request::get(path)
+            .header(HOST, host)
+            .header(ACCEPT_ENCODING, "gzip");
         let response = sender
             .send_request(request.body(Empty::<Bytes>::new())?)
             .await?;
         if !response.status().is_success() {
             return Err(format!("{path} answers {}", response.status()).into());
         }
-        Ok(Limited::new(response.into_body(), METRICS_BYTES_MAX)
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, METRICS_BYTES_MAX)
             .collect()
             .await?
-            .to_bytes())
+            .to_bytes();
+        match head.headers.get(CONTENT_ENCODING) {
+            Some(encoding) if encoding == "gzip" => Ok(decompress(&body)?),
+            _ => Ok(body),
+        }
     }
+}
+
+fn decompress(body: &[u8]) -> io::Result<Bytes> {
+    let mut plain = Vec::new();
+    let mut limited = GzDecoder::new(body).take(METRICS_BYTES_MAX as u64 + 1);
+    if limited.read_to_end(&mut plain)? > METRICS_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "the answer has more than {METRICS_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(plain.into())
 }
 
 impl Dial for SourceDialer {

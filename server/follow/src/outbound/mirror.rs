@@ -1,6 +1,10 @@
 //! Replays this cluster's changes in the old etcd, with the same revisions.
 
-use std::{collections::BTreeMap, sync::Weak, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::backlog::{self, Revision};
-use super::bandwidth::{SendWindow, sent_bytes};
+use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, sent_bytes};
 use super::transaction::{self, BATCH_REVISIONS_MAX};
 use super::{renewals::Renewals, window::Guarding};
 use crate::error::{Error, Result};
@@ -105,7 +109,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// Brings etcd towards this cluster's present state, for about a second.
-    pub(super) async fn write(&mut self, etcd: &Connection) -> Result<Progress> {
+    pub(super) async fn write(&mut self, etcd: &Arc<Connection>) -> Result<Progress> {
         let view = self.guarding.session.store.read();
         let (target, rows) = (view.position().revision, view.backend().rows(Table::Lease));
         // A view holds up compactions.
@@ -163,7 +167,7 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    async fn write_revisions(&mut self, etcd: &Connection, target: i64) -> Result<()> {
+    async fn write_revisions(&mut self, etcd: &Arc<Connection>, target: i64) -> Result<()> {
         let (store, first) = (&self.guarding.session.store, self.revision);
         let mut room_bytes = self.room_bytes(etcd).await?;
         let (mut read, began) = (std::mem::take(&mut self.backlog), Instant::now());
@@ -185,6 +189,10 @@ impl<'a> Mirror<'a> {
                 break;
             }
             self.grant_for(etcd, batch).await?;
+            if sent_bytes(batch) > PROBE_BYTES_MAX {
+                let link = self.guarding.session.link()?;
+                self.renewals.open_bypass(link, etcd).await;
+            }
             self.write_batch(etcd, batch).await?;
             self.uncompacted_bytes += bytes;
         }

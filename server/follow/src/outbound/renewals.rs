@@ -4,6 +4,7 @@
 //! leader of etcd gives such a lease its TTL again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures_util::{StreamExt, stream};
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
 use crate::session::Session;
-use crate::source::{Connection, Prefer, path};
+use crate::source::{Connection, Link, Prefer, path};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Renewals between two looks for the most urgent ones.
@@ -34,8 +35,17 @@ pub(super) struct Renewals {
     leases: Mutex<BTreeMap<i64, Lease>>,
     /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
     expired: Mutex<Option<i64>>,
+    bypass: Mutex<Bypass>,
     /// The passes of renewals that have begun, and that have ended.
     passes_counts: [AtomicU64; 2],
+}
+
+/// On the replay's connection, renewals would queue behind a whole batch when the bandwidth drops.
+#[derive(Debug, Default)]
+struct Bypass {
+    replayed: Weak<Connection>,
+    /// To the same member; `None` if that dial has failed.
+    own: Option<Arc<Connection>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +122,27 @@ impl Renewals {
         std::future::pending().await
     }
 
+    /// Opens a connection for renewals beside `replayed`, if there is none and the member answers.
+    pub(super) async fn open_bypass(&self, link: &Link, replayed: &Arc<Connection>) {
+        let is_tried = |it: &Bypass| it.replayed.ptr_eq(&Arc::downgrade(replayed));
+        if self.leases.lock().is_empty() || is_tried(&self.bypass.lock()) {
+            return;
+        }
+        let own = link.connect_beside(replayed).await.map(Arc::new);
+        let replayed = Arc::downgrade(replayed);
+        *self.bypass.lock() = Bypass { replayed, own };
+    }
+
+    /// The bypass ends with the replay's connection, so that both leave a failed member.
+    async fn connection(&self, session: &Session) -> Result<Arc<Connection>> {
+        let shared = session.link()?.shared().await?;
+        let mut bypass = self.bypass.lock();
+        if !bypass.replayed.ptr_eq(&Arc::downgrade(&shared)) {
+            bypass.own = None;
+        }
+        Ok(bypass.own.clone().unwrap_or(shared))
+    }
+
     /// The shortest leases first.
     fn due(&self) -> Vec<i64> {
         let leases = self.leases.lock();
@@ -133,11 +164,12 @@ impl Renewals {
         self.passes_counts[0].fetch_add(1, Ordering::Relaxed);
         let renewed = self.renew_each(session, ids).await;
         self.passes_counts[1].fetch_add(1, Ordering::Relaxed);
-        renewed
+        // The next pass finds out on the shared connection whether the member is at fault.
+        renewed.inspect_err(|_| *self.bypass.lock() = Bypass::default())
     }
 
     async fn renew_each(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
-        let etcd = &session.link()?.shared().await?;
+        let etcd = &self.connection(session).await?;
         let expired = *self.expired.lock();
         if let Some(id) = expired {
             // The other leases can wait, because a revival restarts them all.

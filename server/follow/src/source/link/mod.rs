@@ -308,6 +308,12 @@ impl Link {
         Ok(())
     }
 
+    /// A second connection to the member behind `used`, if its endpoint leads there again.
+    pub(crate) async fn connect_beside(&self, used: &Connection) -> Option<Connection> {
+        let dialled = self.dial_at(used.position).await.1;
+        dialled.ok().filter(|it| it.member_id == used.member_id)
+    }
+
     /// Whether the member serves keys by etcd's v2 API.
     pub(crate) async fn has_v2_keys(&self, position: usize) -> bool {
         let body = self.reach(position, self.source.dial.v2_keys(position));
