@@ -245,8 +245,12 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_ended_before(&self, later: &Self) -> Result<bool, Error> {
-        let are_older = |all: Vec<crate::Object>| all.iter().all(|it| it.time < later.began());
-        Ok(self.began() < later.began()
+        self.has_ended_by(later.began())
+    }
+
+    pub(crate) fn has_ended_by(&self, time: i64) -> Result<bool, Error> {
+        let are_older = |all: Vec<crate::Object>| all.iter().all(|it| it.time < time);
+        Ok(self.began() < time
             && are_older(self.bases()?)
             && are_older(self.segments(Position::default(), Position::MAX)?))
     }

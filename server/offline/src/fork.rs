@@ -52,7 +52,7 @@ pub(crate) fn doubt(
         let path = survivor.report.directory.display();
         if survivor.member_directory.join(HALTED).exists() {
             return Some(format!(
-                "{path} was halted as a fork or a clone, so its cluster has gone on without it; \
+                "{path} was halted, because its cluster has gone on without it; \
                  if its file HALTED says that it has replaced a lost directory, leave it out"
             ));
         }

@@ -5,7 +5,7 @@ use std::fs;
 use quoin_tests::{cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
-use super::ownership::{production, start_and_write};
+use super::ownership::{BUMP, production, start_and_write};
 
 const CHECKED_AT: &str = "check_last_success_timestamp_seconds";
 
@@ -263,4 +263,41 @@ async fn objects_that_return_after_the_restore_are_reported_without_checks() {
     fs::rename(&folder, site.path("early")).unwrap();
     fs::rename(site.path("whole"), &folder).unwrap();
     contest_ends().await;
+}
+
+#[tokio::test]
+async fn segments_that_return_between_a_restore_and_its_start_contest_the_owner() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    let folder = site.head().with_file_name("");
+    crate::wrong_data::copy(&folder, &site.path("early"));
+    start_and_write(&mut site.cluster, "late").await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(&folder, site.path("whole")).unwrap();
+    fs::rename(site.path("early"), &folder).unwrap();
+
+    let mut restored = site.prepare_other(&[]);
+    let member = restored.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(site.path("whole"), &folder).unwrap();
+    restored.start_all().unwrap();
+    site.wait_roles(&["rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_standby_that_an_operator_has_overruled_is_not_late_when_the_owner_is_lost() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    fs::write(site.head().with_file_name("standby.json"), "true").unwrap();
+    site.restore(&format!("{BUMP} --take-over")).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    site.cluster.kill_all().unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_object("owner.json").await;
+    site.wait_roles(&["former owner", "owner"]).await;
 }

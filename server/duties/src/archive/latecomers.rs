@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Error, Owner, Parent, Storage, Timeline};
+use quoin_archive::{Error, Owner, Parent, RestorePoint, Storage, Timeline};
 use quoin_offline::archive::Catalog;
 use quoin_store::mvcc::change_set::Position;
 
@@ -28,6 +28,8 @@ pub(super) fn outlive(
             // The head that is about to be recorded may have arrived just now.
             late = grown_former(storage, own, owner)?;
         }
+        let may_be_late =
+            may_be_late || RestorePoint::of(own)?.is_some_and(|it| it.has_missed(other));
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -65,16 +67,21 @@ fn grown_former(
         .filter(|_| owner.is_presumed);
     for (child, former) in line.iter().zip(&line[1..]) {
         let restored = restored.as_ref().filter(|it| it.timeline == former.id());
-        // The restore would have waited until an operator had deleted these records.
-        let has_objected = || Ok::<_, Error>(former.has_standby()? || former.is_superseded()?);
-        let known = seen
+        let mut known = seen
             .get(former.id())
             .copied()
             .max(restored.map(Parent::position));
+        if known.is_none() {
+            let point = match RestorePoint::of(child) {
+                Err(_) if child.id() != own.id() => None,
+                read => read?,
+            };
+            known = point.map_or(Ok(None), |it| it.presumed_end(former))?;
+        }
         let is_late = match (known, restored) {
             (None, _) => false,
             (Some(known), Some(_)) => {
-                has_objected().unwrap_or(false) || has_grown(former, child, known)?
+                has_objected(former, own).unwrap_or(false) || has_grown(former, child, known)?
             }
             // A cluster that an operator has replaced may still run.
             (Some(known), None) => {
@@ -86,6 +93,13 @@ fn grown_former(
         }
     }
     Ok(None)
+}
+
+/// Whether `former` has records for whose deletion the unattended restore of `own` would have
+/// waited. An operator's restore leaves them, and its owner is presumed once `owner.json` is lost.
+fn has_objected(former: &Timeline, own: &Timeline) -> Result<bool, Error> {
+    Ok((former.has_standby()? || former.is_superseded()?)
+        && RestorePoint::of(own)?.is_some_and(|it| it.listing.is_none()))
 }
 
 /// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.

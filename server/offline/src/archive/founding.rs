@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Heir, Owner, Parent, Storage, Timeline, last_of_site, site_document};
+use quoin_archive::{Heir, Owner, Parent, RestorePoint, Storage, Timeline};
+use quoin_archive::{last_of_site, site_document};
 use quoin_base::config::ServerConfig;
 
 use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
@@ -215,6 +216,11 @@ impl History {
     /// The storage failed.
     pub fn take_over(&self, cluster_id: u64) -> Result<(), quoin_archive::Error> {
         let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
+        let point = RestorePoint {
+            parent: parent.clone(),
+            listing: None,
+        };
+        point.write(&*self.storage)?;
         let heir = Heir {
             cluster_id,
             first_revision: self.first_revision(),

@@ -1,6 +1,6 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
-use quoin_archive::{Heir, Owner, Parent};
+use quoin_archive::{Heir, Listing, Owner, Parent, RestorePoint};
 use quoin_offline::archive::{Catalog, bequeath};
 use quoin_offline::{Founder, NewDirectory};
 
@@ -31,7 +31,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             .work_directory
             .get_or_insert_with(|| claim.scratch())
             .clone();
-        let catalogs = source.catalogs()?;
+        let (time, catalogs) = (chrono::Utc::now().timestamp_millis(), source.catalogs()?);
         let catalog = source.choose(&catalogs, target)?;
         let (point, mut file) = Point::read(&source, &catalog, target, |past, told| {
             let (id, to) = (catalog.timeline.id(), position_text(past.position()));
@@ -60,7 +60,11 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
-            take_over(&source, heir, founder.member_id())?;
+            let ends = catalogs
+                .iter()
+                .map(|it| (it.id().to_owned(), it.end()))
+                .collect();
+            take_over(&source, heir, founder.member_id(), Listing { time, ends })?;
         }
         Ok((point, is_heir))
     })
@@ -174,10 +178,15 @@ fn named_heir(
 }
 
 /// Names the restored cluster as the next owner. Blocks.
-fn take_over(source: &Source, heir: Heir, member_id: u64) -> Result<(), Failure> {
+fn take_over(source: &Source, heir: Heir, member_id: u64, listing: Listing) -> Result<(), Failure> {
     let storage = source.storage()?;
+    let point = RestorePoint {
+        parent: heir.parent.clone(),
+        listing: Some(listing),
+    };
     let claimed = heir.write_claimant(&*storage, member_id);
     claimed
+        .and_then(|()| point.write(&*storage))
         .and_then(|()| bequeath(&storage, heir))
         .map_err(|error| Failure {
             diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \

@@ -125,12 +125,10 @@ impl Storage for Bucket {
             Err(failure) if failure.kind == Kind::Final => {}
             Err(failure) => return Err(failure.into()),
         }
-        let mut is_there = false;
-        self.pages(name, "", &mut |page| {
-            is_there |= page.objects.iter().any(|object| object.location == key);
-            ControlFlow::Continue(())
-        })?;
-        Ok(is_there)
+        match self.open(name, 0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            opened => opened.map(|_| true),
+        }
     }
 
     fn list(
