@@ -13,7 +13,7 @@ use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::is_id;
-use crate::{Error, Head, Storage, Timeline, document};
+use crate::{Error, Head, Listing, RestorePoint, Storage, Timeline, document};
 
 const NAME: &str = "owner.json";
 /// A field of the owner would be simpler, but 0.8.0 takes an unknown field for damage.
@@ -145,6 +145,12 @@ impl Owner {
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
+        if let Some(source) = timeline.source()? {
+            // This outlasts a loss of `owner.json`, after which every owner is a presumed one.
+            let (time, ends) = (timeline.began(), timeline.outlived()?);
+            let (parent, listing) = (source.parent, Some(Listing { time, ends }));
+            RestorePoint { parent, listing }.write(timeline.storage())?;
+        }
         let decided = Self {
             line: self.line,
             undone_line: self.undone_line,

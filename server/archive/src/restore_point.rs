@@ -1,4 +1,4 @@
-//! `restored.json`: what the last restore that took the archive over has seen of it.
+//! `restored.json`: what was known of the archive when a restored cluster last took it over.
 //!
 //! An operator may still be copying the archive back. With this record, the new owner tells the
 //! objects that arrive after the restore from those that the operator has given up.
@@ -41,60 +41,68 @@ impl RestorePoint {
         Ok(recorded.filter(|it| it.parent == source.parent))
     }
 
-    /// Keeps the listing of an earlier restore of this state: the other members only repeat it.
+    /// Replaces the object.
     ///
     /// # Errors
     /// The storage failed.
     pub fn write(&self, storage: &dyn Storage) -> Result<(), Error> {
-        let is_repeated = |it: Self| it.parent == self.parent && it.listing.is_some();
-        if self.listing.is_some() && document::read(storage, NAME)?.is_some_and(is_repeated) {
-            return Ok(());
-        }
         document::write(storage, NAME, self)
     }
 
-    /// The position that an operator has restored as the end of `former`, which had stopped.
+    /// How far an operator has seen `other`, if later objects would be news to that operator.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn presumed_end(&self, former: &Timeline) -> Result<Option<Position>, Error> {
+    pub fn seen_end(&self, other: &Timeline) -> Result<Option<Position>, Error> {
         let Some(listing) = &self.listing else {
             return Ok(None);
         };
-        let listed = listing.ends.get(former.id()).copied();
-        let is_end = self.parent.timeline == former.id()
-            && listed.is_some_and(|end| end.revision <= self.parent.revision)
-            && former.has_ended_by(listing.time)?;
-        Ok(listed.filter(|_| is_end))
-    }
-
-    /// Whether `other` had begun when the operator chose, but was not in the archive.
-    pub fn has_missed(&self, other: &Timeline) -> bool {
-        let lacks = |it: &Listing| other.began() < it.time && !it.ends.contains_key(other.id());
-        self.listing.as_ref().is_some_and(lacks)
+        let end = listing.ends.get(other.id()).copied().unwrap_or_default();
+        // A restore to the past gives up all that follows.
+        let is_given_up = self.parent.timeline == other.id() && self.parent.revision < end.revision;
+        Ok((!is_given_up && other.has_ended_by(listing.time)?).then_some(end))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::storage::Memory;
 
-    #[test]
-    fn the_first_members_listing_stays_in_the_recorded_format() {
-        let (storage, id) = (Memory::default(), "20261231T202707.838Z-69f2adac");
-        for revision in [7, 9] {
-            let listing = Listing {
-                time: 1_798_800_000_000,
-                ends: [(id.to_owned(), Position::of_revision(revision))].into(),
-            };
-            let point = RestorePoint {
-                parent: Parent::up_to(id, Position::of_revision(7)),
-                listing: Some(listing),
-            };
-            point.write(&storage).unwrap();
+    const PARENT: &str = "20261231T202707.838Z-69f2adac";
+    const TIME: i64 = 1_798_800_000_000;
+
+    fn point(revision: i64) -> RestorePoint {
+        RestorePoint {
+            parent: Parent::up_to(PARENT, Position::of_revision(revision)),
+            listing: Some(Listing {
+                time: TIME,
+                ends: [(PARENT.to_owned(), Position::of_revision(7))].into(),
+            }),
         }
+    }
+
+    #[test]
+    fn the_record_keeps_its_format() {
+        let storage = Memory::default();
+        point(7).write(&storage).unwrap();
         let written = String::from_utf8(document::read_bytes(&storage, NAME).unwrap());
         assert_eq!(written.unwrap(), include_str!("../testdata/restored.json"));
+    }
+
+    #[test]
+    fn an_operator_gives_up_only_the_restored_past_and_what_is_written_later() {
+        for (revision, id, end) in [
+            (7, PARENT, Some(7)),
+            (6, PARENT, None),
+            (6, &Timeline::new_id(TIME - 1), Some(0)),
+            (7, &Timeline::new_id(TIME + 1), None),
+        ] {
+            let other = Timeline::new(Arc::new(Memory::default()), id);
+            let seen = point(revision).seen_end(&other).unwrap();
+            assert_eq!(seen, end.map(Position::of_revision), "{revision} {id}");
+        }
     }
 }

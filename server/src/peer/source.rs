@@ -261,4 +261,17 @@ mod tests {
             io::ErrorKind::TimedOut
         );
     }
+
+    #[test]
+    fn compressed_metrics_have_the_limit_of_plain_ones() {
+        for (bytes, fits) in [(METRICS_BYTES_MAX, true), (METRICS_BYTES_MAX + 1, false)] {
+            let (plain, mut body) = (io::repeat(b'#').take(bytes as u64), Vec::new());
+            let mut encoder = flate2::read::GzEncoder::new(plain, flate2::Compression::fast());
+            encoder.read_to_end(&mut body).unwrap();
+            assert_eq!(
+                decompress(&body).ok().map(|it| it.len()),
+                fits.then_some(bytes)
+            );
+        }
+    }
 }

@@ -28,8 +28,7 @@ pub(super) fn outlive(
             // The head that is about to be recorded may have arrived just now.
             late = grown_former(storage, own, owner)?;
         }
-        let may_be_late =
-            may_be_late || RestorePoint::of(own)?.is_some_and(|it| it.has_missed(other));
+        let may_be_late = may_be_late || has_operator_missed(other, own)?;
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -76,7 +75,7 @@ fn grown_former(
                 Err(_) if child.id() != own.id() => None,
                 read => read?,
             };
-            known = point.map_or(Ok(None), |it| it.presumed_end(former))?;
+            known = point.map_or(Ok(None), |it| it.seen_end(former))?;
         }
         let is_late = match (known, restored) {
             (None, _) => false,
@@ -95,11 +94,17 @@ fn grown_former(
     Ok(None)
 }
 
+/// Whether `other` has objects that the operator who restored `own` could not see.
+fn has_operator_missed(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
+    let seen = RestorePoint::of(own)?.map_or(Ok(None), |it| it.seen_end(other))?;
+    seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
+}
+
 /// Whether `former` has records for whose deletion the unattended restore of `own` would have
 /// waited. An operator's restore leaves them, and its owner is presumed once `owner.json` is lost.
 fn has_objected(former: &Timeline, own: &Timeline) -> Result<bool, Error> {
     Ok((former.has_standby()? || former.is_superseded()?)
-        && RestorePoint::of(own)?.is_some_and(|it| it.listing.is_none()))
+        && RestorePoint::of(own)?.is_none_or(|it| it.listing.is_none()))
 }
 
 /// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.

@@ -44,8 +44,19 @@ pub(super) struct Renewals {
 #[derive(Debug, Default)]
 struct Bypass {
     replayed: Weak<Connection>,
-    /// To the same member; `None` if that dial has failed.
+    /// To the same endpoint; `None` if that dial has failed.
     own: Option<Arc<Connection>>,
+}
+
+impl Bypass {
+    /// A revival gives up the connection to etcd's former leader, which the replay must leave too.
+    fn share_failure(&self) {
+        if self.own.as_ref().is_some_and(|it| it.is_broken())
+            && let Some(replayed) = self.replayed.upgrade()
+        {
+            replayed.give_up();
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -128,13 +139,14 @@ impl Renewals {
         if self.leases.lock().is_empty() || is_tried(&self.bypass.lock()) {
             return;
         }
-        let own = link.connect_beside(replayed).await.map(Arc::new);
+        let own = link.connect_beside(replayed).await.ok().map(Arc::new);
         let replayed = Arc::downgrade(replayed);
         *self.bypass.lock() = Bypass { replayed, own };
     }
 
     /// The bypass ends with the replay's connection, so that both leave a failed member.
     async fn connection(&self, session: &Session) -> Result<Arc<Connection>> {
+        self.bypass.lock().share_failure();
         let shared = session.link()?.shared().await?;
         let mut bypass = self.bypass.lock();
         if !bypass.replayed.ptr_eq(&Arc::downgrade(&shared)) {
@@ -162,10 +174,16 @@ impl Renewals {
             return Ok(());
         }
         self.passes_counts[0].fetch_add(1, Ordering::Relaxed);
+        let had_answers = self.expired.lock().is_none();
         let renewed = self.renew_each(session, ids).await;
         self.passes_counts[1].fetch_add(1, Ordering::Relaxed);
-        // The next pass finds out on the shared connection whether the member is at fault.
-        renewed.inspect_err(|_| *self.bypass.lock() = Bypass::default())
+        // One late answer may be the link's fault. After other failures, the next pass finds out on
+        // the shared connection whether the member has failed.
+        let is_first_timeout = had_answers && self.expired.lock().is_some();
+        if renewed.is_err() && !is_first_timeout {
+            *self.bypass.lock() = Bypass::default();
+        }
+        renewed
     }
 
     async fn renew_each(&self, session: &Session, ids: Vec<i64>) -> Result<()> {

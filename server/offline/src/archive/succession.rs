@@ -1,4 +1,4 @@
-//! Names the next owner of an archive. A restore writes nothing else to it.
+//! Names the next owner of an archive.
 
 use std::sync::Arc;
 

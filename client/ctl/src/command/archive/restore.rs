@@ -180,18 +180,23 @@ fn named_heir(
 /// Names the restored cluster as the next owner. Blocks.
 fn take_over(source: &Source, heir: Heir, member_id: u64, listing: Listing) -> Result<(), Failure> {
     let storage = source.storage()?;
-    let point = RestorePoint {
-        parent: heir.parent.clone(),
-        listing: Some(listing),
+    let claim = || {
+        let named = Owner::read(&*storage)?.and_then(|it| it.heir);
+        // The operator has chosen the state for the first member, and the others only repeat it.
+        let is_further_member = named
+            .is_some_and(|it| (it.cluster_id, it.origin) == (heir.cluster_id, heir.origin))
+            && !heir.has_claimant(&*storage, member_id)?;
+        if !is_further_member {
+            let (parent, listing) = (heir.parent.clone(), Some(listing));
+            RestorePoint { parent, listing }.write(&*storage)?;
+        }
+        heir.write_claimant(&*storage, member_id)?;
+        bequeath(&storage, heir)
     };
-    let claimed = heir.write_claimant(&*storage, member_id);
-    claimed
-        .and_then(|()| point.write(&*storage))
-        .and_then(|()| bequeath(&storage, heir))
-        .map_err(|error| Failure {
-            diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
+    claim().map_err(|error| Failure {
+        diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
             take-over`"
-                .to_owned(),
-            ..failure(&error)
-        })
+            .to_owned(),
+        ..failure(&error)
+    })
 }

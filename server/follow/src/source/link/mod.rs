@@ -308,10 +308,9 @@ impl Link {
         Ok(())
     }
 
-    /// A second connection to the member behind `used`, if its endpoint leads there again.
-    pub(crate) async fn connect_beside(&self, used: &Connection) -> Option<Connection> {
-        let dialled = self.dial_at(used.position).await.1;
-        dialled.ok().filter(|it| it.member_id == used.member_id)
+    /// A second connection to the endpoint of `used`.
+    pub(crate) async fn connect_beside(&self, used: &Connection) -> Result<Connection> {
+        self.dial_at(used.position).await.1
     }
 
     /// Whether the member serves keys by etcd's v2 API.

@@ -200,3 +200,14 @@ fn a_rotated_file_signs_the_next_request() {
     let error = bucket.folders().unwrap_err();
     assert!(error.to_string().contains("aws_access_key_id"), "{error}");
 }
+
+#[test]
+fn a_refused_head_is_settled_by_a_read_and_not_by_a_listing() {
+    for (read, exists) in [
+        (response(200, "true"), true),
+        (refusal(404, "NoSuchKey"), false),
+    ] {
+        let bucket = Server::start(&[response(405, ""), read]).bucket();
+        assert_eq!(bucket.exists("a/b").unwrap(), exists);
+    }
+}
