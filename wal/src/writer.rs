@@ -86,12 +86,23 @@ impl Writer {
 
     /// False if the log has failed.
     fn raise_watermark(&mut self) -> bool {
-        let written = self.write_watermark();
+        let written = self.timed(|writer| {
+            failpoint!("wal-watermark-before-write");
+            writer.write_watermark()
+        });
         if let Err(error) = &written {
             tracing::error!(%error, "write-ahead log failed, the member must stop");
             self.shared.poison(error);
         }
         written.is_ok()
+    }
+
+    /// All of this thread's I/O runs in here, or the watchdog would not see a disk that hangs.
+    fn timed<T>(&mut self, io: impl FnOnce(&mut Self) -> T) -> T {
+        *self.shared.writing_since.lock() = Some(Instant::now());
+        let result = io(self);
+        *self.shared.writing_since.lock() = None;
+        result
     }
 
     fn write_watermark(&mut self) -> Result<(), Error> {
@@ -178,10 +189,7 @@ impl Writer {
             return Err(error.clone());
         }
         let base = if group.has_records() {
-            *self.shared.writing_since.lock() = Some(Instant::now());
-            let written = self.write_frame(group);
-            *self.shared.writing_since.lock() = None;
-            written?
+            self.timed(|writer| writer.write_frame(group))?
         } else {
             0
         };

@@ -1,5 +1,6 @@
 //! One client or neighbour must not stop a member, and a member without its files must stop.
 
+mod disks;
 mod files;
 mod logs;
 mod readers;

@@ -21,6 +21,10 @@ pub const POINTS: &[Listed] = &[
         "wal-purge-before-queue",
         "entries that the state holds are dropped",
     ),
+    point(
+        "wal-watermark-before-write",
+        "the end of the synced frames is noted",
+    ),
     fallible("wal-append-before-write", "a frame is written"),
     fallible("wal-append-before-sync", "a written frame is synced"),
     point(
