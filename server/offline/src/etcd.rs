@@ -63,6 +63,8 @@ impl EtcdError {
 pub struct EtcdSource {
     pub(crate) file: EtcdFile,
     import: Import,
+    /// On NFS and FUSE, the directory of an unlinked file can go only after the file is closed.
+    pub(crate) scratch: Option<crate::Unfinished>,
 }
 
 impl EtcdSource {
@@ -95,7 +97,11 @@ impl EtcdSource {
     /// For a file whose hash the caller has checked.
     pub(crate) fn of(file: EtcdFile) -> Result<Self, ImportError> {
         let import = Import::read(&file)?;
-        Ok(Self { file, import })
+        Ok(Self {
+            file,
+            import,
+            scratch: None,
+        })
     }
 
     /// What will be in the store.

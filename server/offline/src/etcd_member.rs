@@ -131,8 +131,9 @@ impl EtcdMember {
             source.waive_auth();
         }
         source.write_to(&mut directory, changes)?;
-        directory.finish(position)?;
         let mut import = source.import().clone();
+        drop(replayed);
+        directory.finish(position)?;
         import.old_member_ids = original.import().old_member_ids.clone();
         Ok(import)
     }

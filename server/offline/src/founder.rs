@@ -102,6 +102,12 @@ impl Founder {
         })
     }
 
+    /// Where the member is made.
+    #[doc(hidden)]
+    pub fn data_directory(&self) -> &Path {
+        &self.data_directory
+    }
+
     /// Id of the new cluster.
     pub fn cluster_id(&self) -> u64 {
         self.ids.cluster_id

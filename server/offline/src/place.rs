@@ -24,6 +24,7 @@ use quoin_failpoint::failpoint;
 use quoin_raft::storage::{Anchor, FileStorage, Storage, check_anchors, create_directory};
 use quoin_store::etcd_file::etcd_file_in;
 
+use crate::scratch::{is_scratch, remove_abandoned};
 use crate::{directory_lock::DirectoryLock, error::OfflineError, unfinished::Unfinished};
 
 /// The member directory under its temporary name.
@@ -45,7 +46,8 @@ impl MemberPlace {
     pub(crate) fn claim(data: &Path) -> Result<Self, OfflineError> {
         let taken = || not_empty("data-dir", data);
         let found = names(data).map_err(|_| taken())?;
-        if found.iter().flatten().any(|name| name != PARTIAL_MEMBER) {
+        let is_content = |name: &OsString| name != PARTIAL_MEMBER && !is_scratch(name);
+        if found.iter().flatten().any(is_content) {
             return Err(taken());
         }
         let path = data.join(PARTIAL_MEMBER);
@@ -56,6 +58,7 @@ impl MemberPlace {
             return Err(OfflineError::Busy { path });
         }
         empty(&path).map_err(OfflineError::io("empty", &path))?;
+        remove_abandoned(data);
         Ok(Self {
             data: data.to_owned(),
             unfinished: Some(Unfinished::new(&path)),

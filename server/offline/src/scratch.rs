@@ -7,6 +7,7 @@
 //! One copy is not sealed: that of a plain sled state, because sled opens its files itself.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File, Permissions},
     io::{self, BufWriter, Read as _, Write},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
@@ -17,7 +18,7 @@ use std::{
 use quoin_store::{
     backend::{self, Backend, SealedCopy},
     encryption::{BackupWriter, KeyFile, Keyring},
-    etcd_file::{Changes, Export},
+    etcd_file::{Changes, Export, ImportError},
 };
 
 use crate::{
@@ -35,10 +36,11 @@ const COPY_BYTES: u64 = 1 << 20;
 /// A working directory. Drop it after every backend that was opened in it.
 #[derive(Debug)]
 pub(crate) struct Scratch {
+    /// Closed first: NFS and FUSE keep an open file under a hidden name, and so its directory.
+    _lock: File,
     directory: Unfinished,
     key: KeyFile,
     copy: SealedCopy,
-    _lock: File,
 }
 
 impl Scratch {
@@ -118,8 +120,18 @@ impl Scratch {
         self.seal(&path, |out| {
             export.save(out).map_err(OfflineError::state(&path))
         })?;
-        let key = Some(&self.key);
-        Ok(EtcdSource::open_with(&path, HashCheck::Required, key)?)
+        Ok(self.open_sealed(&path, HashCheck::Required)?)
+    }
+
+    /// Opens the result of [`Self::seal`]. It may outlive this directory.
+    pub(crate) fn open_sealed(
+        &self,
+        path: &Path,
+        check: HashCheck,
+    ) -> Result<EtcdSource, ImportError> {
+        let mut source = EtcdSource::open_with(path, check, Some(&self.key))?;
+        source.scratch = Some(Unfinished::new(self.directory.path()));
+        Ok(source)
     }
 
     /// Copies the backend in `from`, which is empty if it is absent. Returns the directory of the
@@ -179,11 +191,16 @@ impl Scratch {
     }
 }
 
+/// Whether a directory of this name holds only working copies.
+pub(crate) fn is_scratch(name: &OsStr) -> bool {
+    name.to_string_lossy().starts_with(PREFIX)
+}
+
 /// Removes this user's scratch directories in `parent` whose lock no process holds.
-fn remove_abandoned(parent: &Path) {
+pub(crate) fn remove_abandoned(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-        let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
+        let is_ours = is_scratch(&entry.file_name())
             && (entry.metadata()).is_ok_and(|it| it.is_dir() && it.uid() == user);
         let lock = || File::open(entry.path().join(LOCK));
         if is_ours && lock().is_ok_and(|lock| lock.try_lock().is_ok()) {

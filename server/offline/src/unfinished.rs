@@ -6,6 +6,8 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    thread::sleep,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -13,6 +15,8 @@ use quoin_base::signals::Signals;
 
 /// Another thread may create files in a directory while it is removed.
 const REMOVAL_ATTEMPTS: usize = 8;
+/// NFS and FUSE drop the hidden name of an unlinked file a moment after it is closed.
+const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
 
 static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
@@ -88,6 +92,11 @@ pub fn discard_unfinished_on_signal(last_step: fn()) -> io::Result<()> {
 /// Errors are ignored: the next run removes or overwrites what is left.
 fn remove(path: &Path) {
     if fs::remove_file(path).is_err() {
-        let _ = (0..REMOVAL_ATTEMPTS).any(|_| fs::remove_dir_all(path).is_ok());
+        for _ in 0..REMOVAL_ATTEMPTS {
+            match fs::remove_dir_all(path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => sleep(REMOVAL_PAUSE),
+                _ => break,
+            }
+        }
     }
 }

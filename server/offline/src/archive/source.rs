@@ -23,10 +23,12 @@ impl Past<'_> {
         told: Told<'_>,
     ) -> Result<EtcdSource, ArchiveError> {
         let scratch = Scratch::create(work_directory)?;
-        let (path, key) = (scratch.path_of(name), Some(scratch.key()));
+        let path = scratch.path_of(name);
         scratch.seal(&path, |out| self.save(out, told))?;
         told(&Progress::new("making the member".to_owned(), 0, "bytes"));
         // The seal authenticates every chunk, so a pass for the SHA-256 would add nothing.
-        Ok(EtcdSource::open_with(&path, HashCheck::Skipped, key).map_err(ExportError::from)?)
+        Ok(scratch
+            .open_sealed(&path, HashCheck::Skipped)
+            .map_err(ExportError::from)?)
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         let claim = NewDirectory::create(founder.clone()).map_err(|error| failure(&error))?;
         let work = source
             .work_directory
-            .get_or_insert_with(|| claim.scratch())
+            .get_or_insert_with(|| founder.data_directory().to_owned())
             .clone();
         let (time, catalogs) = (chrono::Utc::now().timestamp_millis(), source.catalogs()?);
         let catalog = source.choose(&catalogs, target)?;
