@@ -104,6 +104,7 @@ pub(crate) enum Concern {
     EtcdQuota,
     Pace,
     SlowLink,
+    Renewals,
     OldRelease,
     Silence,
 }

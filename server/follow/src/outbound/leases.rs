@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::source::{Connection, path};
 
 /// Calls in flight.
-const CONCURRENCY: usize = 32;
+pub(super) const CONCURRENCY: usize = 32;
 /// The leases that a long replay may add, beyond twice those that its last sweep left.
 const SWEEP_SLACK_COUNT: usize = 1000;
 
@@ -119,6 +119,7 @@ impl Mirror<'_> {
             self.unfence(etcd).await?;
             let results = join_all(some.iter().copied().map(&write)).await;
             results.into_iter().collect::<Result<()>>()?;
+            *self.guarding.leases_written_at.lock() = Some(Instant::now());
         }
         Ok(())
     }

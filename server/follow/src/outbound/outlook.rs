@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes};
 use super::guard::{close, closing};
-use super::{backlog, mirror::room_below, transaction};
+use super::{backlog, mirror::room_below, renewals, transaction};
 use crate::error::{Error, Result};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, census, fence};
@@ -75,7 +75,7 @@ impl Pace {
             bytes += sent_bytes(batch);
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
-            trips_count += 1 + usize::from(leases.len() > known_count);
+            trips_count += 1 + (leases.len() - known_count).div_ceil(super::leases::CONCURRENCY);
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;
@@ -241,7 +241,9 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
     let mirrored = session.mark().mirrored_revision;
     sizes.retain(|it| it.last_revision > mirrored);
-    session.set_concern(Concern::SlowLink, slow_link(session, &etcd, sizes).await?);
+    let problem = slow_link(session, &etcd, sizes).await?;
+    let shortfall = || renewals::shortfall(session.lease_ttls().into_values(), pace.round_trip);
+    session.set_concern(Concern::SlowLink, problem.or_else(shortfall));
     // The replay compacts etcd too, so at least these revisions must fit.
     let compacted = session.store.compact_revision();
     let kept = sizes.iter().filter(|it| it.last_revision > compacted);

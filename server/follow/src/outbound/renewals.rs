@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
+use crate::member::Concern;
 use crate::session::Session;
 use crate::source::{Connection, Link, Prefer, path};
 
@@ -24,6 +25,8 @@ pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
+const FEWER_LEASES: &str = "a rollback needs fewer or longer leases, a faster link, or a stop and \
+    `quoinctl export --to-etcd`";
 const NOT_RENEWED: Error =
     Error::HeldBack("its leases are not all renewed yet; if this lasts, restart its leader");
 
@@ -65,9 +68,21 @@ struct Lease {
     ttl: i64,
     /// When the last answered renewal was sent.
     renewed: Option<Instant>,
+    /// When it runs out. One that this leader has not renewed is taken to have a third left.
+    deadline: Instant,
 }
 
 impl Lease {
+    fn new(ttl: i64, renewed: Option<Instant>) -> Self {
+        let whole = Duration::from_secs(ttl.unsigned_abs().min(u32::MAX.into()));
+        let deadline = renewed.map_or_else(|| Instant::now() + whole / 3, |at| at + whole);
+        Self {
+            ttl,
+            renewed,
+            deadline,
+        }
+    }
+
     /// Whether so many thirds of the TTL may have passed.
     fn has_used(&self, thirds: u32) -> bool {
         self.renewed.is_none_or(|at| {
@@ -78,7 +93,7 @@ impl Lease {
 
 impl Renewals {
     pub(super) fn insert(&self, id: i64, ttl: i64, renewed: Option<Instant>) {
-        self.leases.lock().insert(id, Lease { ttl, renewed });
+        self.leases.lock().insert(id, Lease::new(ttl, renewed));
     }
 
     pub(super) fn remove(&self, id: i64) {
@@ -126,10 +141,15 @@ impl Renewals {
             let due = self.due();
             let is_behind = due.len() == STEP_COUNT;
             // A failure shows as a lease that is not fresh.
-            if self.renew(session, due).await.is_err() || !is_behind {
+            let is_answered = self.renew(session, due).await.is_ok();
+            if is_answered {
+                session.set_concern(Concern::Renewals, self.overload());
+            }
+            if !is_answered || !is_behind {
                 sleep(LOOK_INTERVAL).await;
             }
         }
+        session.set_concern(Concern::Renewals, None);
         std::future::pending().await
     }
 
@@ -155,14 +175,22 @@ impl Renewals {
         Ok(bypass.own.clone().unwrap_or(shared))
     }
 
-    /// The shortest leases first.
+    /// Reports leases that were left too long, although etcd answers.
+    fn overload(&self) -> Option<String> {
+        let is_late = |it: &&Lease| it.renewed.is_some() && it.has_used(2);
+        let count = self.leases.lock().values().filter(is_late).count();
+        (count > 0)
+            .then(|| format!("the renewal of {count} leases in etcd is overdue; {FEWER_LEASES}"))
+    }
+
+    /// The earliest deadline first, so that short leases starve no long one.
     fn due(&self) -> Vec<i64> {
         let leases = self.leases.lock();
         let mut due: Vec<_> = leases
             .iter()
             .filter(|(_, lease)| lease.has_used(1))
             .collect();
-        due.sort_by_key(|(_, lease)| (lease.ttl, lease.renewed));
+        due.sort_by_key(|(_, lease)| lease.deadline);
         due.into_iter()
             .map(|(id, _)| *id)
             .take(STEP_COUNT)
@@ -215,18 +243,24 @@ impl Renewals {
             {
                 match ttl {
                     0 => leases.remove(&id),
-                    ttl => leases.insert(
-                        id,
-                        Lease {
-                            ttl,
-                            renewed: Some(sent),
-                        },
-                    ),
+                    ttl => leases.insert(id, Lease::new(ttl, Some(sent))),
                 };
             }
         }
         Ok(())
     }
+}
+
+/// Tells beforehand that leases with these `ttls` could not all keep a third of them.
+pub(super) fn shortfall(ttls: impl Iterator<Item = i64>, round_trip: Duration) -> Option<String> {
+    let needed: f64 = ttls.map(|ttl| 1.5 / ttl.max(1) as f64).sum();
+    let possible = RENEWALS_IN_FLIGHT as f64 / round_trip.as_secs_f64();
+    (needed > possible).then(|| {
+        format!(
+            "the leases need {needed:.0} renewals a second in etcd, and the link allows about \
+             {possible:.0}; {FEWER_LEASES}"
+        )
+    })
 }
 
 /// Renews every lease, so that none runs out between the fence and the guard's first renewals. etcd
@@ -260,4 +294,30 @@ async fn revive(session: &Session, etcd: &Connection, id: i64) -> Result<()> {
         .await;
     etcd.give_up();
     moved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_short_leases_starve_no_long_one() {
+        let renewals = Renewals::default();
+        let ago = |seconds| Some(Instant::now() - Duration::from_secs(seconds));
+        for id in 1..=STEP_COUNT as i64 {
+            renewals.insert(id, 60, ago(21));
+            renewals.insert(-id, 3600, None);
+        }
+        assert_eq!(renewals.overload(), None);
+        renewals.insert(0, 90, ago(70));
+        assert_eq!(renewals.due()[..2], [0, 1]);
+        assert!(renewals.overload().is_some());
+    }
+
+    #[test]
+    fn the_round_trip_limits_the_leases() {
+        let round_trip = Duration::from_millis(100);
+        assert_eq!(shortfall([15; 6000].into_iter(), round_trip), None);
+        assert!(shortfall([15; 7000].into_iter(), round_trip).is_some());
+    }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Guarding {
     pub(crate) steering: Mutex<Steering>,
     /// Why the last round of the replay failed, if only the operator can remove the cause.
     pub(crate) obstacle: Mutex<Option<String>>,
+    /// When etcd has last taken grants or revocations, which leave its lag as it is.
+    pub(crate) leases_written_at: Mutex<Option<Instant>>,
     pub(super) fence: Fence,
     /// For each endpoint: the writes that it has refused, and since when that number is unchanged.
     refusals: Mutex<BTreeMap<usize, (i64, Instant)>>,
@@ -52,6 +54,7 @@ impl Guarding {
             wake: Notify::new(),
             steering: Steering::Idle.into(),
             obstacle: None.into(),
+            leases_written_at: None.into(),
             refusals: Mutex::default(),
         }
     }

@@ -22,6 +22,9 @@ const ROUNDS_MAX: usize = 3;
 /// The calls to etcd in the last round, apart from renewals.
 const LAST_ROUND_CALLS: u32 = 10;
 
+/// With one of these, a lease would run out once the fence is lifted.
+const LINK_CONCERNS: [Concern; 2] = [Concern::SlowLink, Concern::Renewals];
+
 /// Ends the operator's confirmation with the verb, so that the guard fences etcd again.
 struct SteeringGuard<'a>(&'a Guarding);
 
@@ -42,11 +45,11 @@ impl Verb {
         }
         self.check_alarms(&etcd).await?;
         self.check_clients(&etcd, None).await?;
-        let slow_link = (session.figures.borrow().concerns)
-            .get(&Concern::SlowLink)
-            .cloned();
-        if let Some(problem) = slow_link {
-            self.note(Kind::Obstacle, problem);
+        for concern in LINK_CONCERNS {
+            let problem = session.figures.borrow().concerns.get(&concern).cloned();
+            if let Some(problem) = problem {
+                self.note(Kind::Obstacle, problem);
+            }
         }
         let is_fenced = !guarding.may_write();
         if is_fenced {
@@ -91,7 +94,7 @@ impl Verb {
         let pace = Pace::estimate(&local, etcd).await?;
         let mut figures = local.figures.borrow().clone();
         figures.concerns.remove(&Concern::Pace);
-        let is_link_slow = figures.concerns.remove(&Concern::SlowLink).is_some();
+        let is_link_slow = LINK_CONCERNS.map(|it| figures.concerns.remove(&it)) != [None, None];
         let problems = figures.concerns.into_values().chain([figures.problem]);
         for problem in problems.filter(|it| !it.is_empty()) {
             self.note(Kind::Warning, problem);
@@ -167,6 +170,8 @@ async fn catch_up(guarding: &Guarding) -> Result<Duration> {
         activity.set(format!("writing changes to etcd: {lag} revisions left"));
         if lag < least_lag {
             (least_lag, shrunk) = (lag, Instant::now());
+        } else if lag == least_lag {
+            shrunk = shrunk.max(guarding.leases_written_at.lock().unwrap_or(shrunk));
         }
         if !session.mark().has_way_back() || session.ended.is_cancelled() {
             return Err(Error::Superseded);
@@ -176,8 +181,8 @@ async fn catch_up(guarding: &Guarding) -> Result<Duration> {
         }
         if shrunk.elapsed() > STALL_TIMEOUT + session.proposer.timeout() {
             let problem = Some(figures.borrow().problem.clone()).filter(|it| !it.is_empty());
-            let slow = "etcd does not catch up; it needs fewer writes, or a stop and `quoinctl \
-                        export --to-etcd`";
+            let slow = "etcd does not catch up; it needs fewer writes or leases, a faster link, \
+                        or a stop and `quoinctl export --to-etcd`";
             return Err(Error::RollbackStopped(problem.unwrap_or(slow.to_owned())));
         }
     }
