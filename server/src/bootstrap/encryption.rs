@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
-use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
+use quoin_base::{config::ServerConfig, error_chain::error_chain};
 use quoin_duties::archive::ArchiveKeys;
 use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
@@ -15,7 +15,7 @@ use quoin_store::{
     etcd_file::KEPT_MEMBER,
 };
 
-use super::{identity::Identity, start_error::StartError, stores};
+use super::{identity::Identity, start_error::StartError, start_files, stores};
 
 /// How often a running member reads its key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -148,13 +148,15 @@ impl Encryption {
         let (mut last_failure, mut was_lost) = (String::new(), false);
         loop {
             let own = self.clone();
-            let looked = blocking::spawn(move || {
+            let look = move || {
                 let file = own
                     .rotate()
                     .map_err(|it| ("the key file is unusable", it))?;
                 let kept = own.keep_keyring(&file, was_lost);
                 kept.map_err(|it| ("member/keyring is lost, and cannot be written", it))
-            });
+            };
+            let report_hang = || self.archive_keys.lock().is_file_rejected = true;
+            let looked = start_files::checked("encryption-key-file", look, report_hang);
             let Ok(looked) = looked.await else { return };
             self.archive_keys.lock().is_file_rejected = looked.is_err();
             match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {

@@ -20,6 +20,8 @@ use super::root_user;
 use crate::service::Context;
 
 const INTERVAL: Duration = Duration::from_secs(10);
+/// With the interval, this stays within the 30 s after which an operator may trust the status.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts a check for each flag that names such files.
 pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
@@ -69,6 +71,24 @@ fn check_log(path: &Path) -> io::Result<()> {
     checked.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
 }
 
+/// Runs `check` to its end, because a second one would only block another thread on a hung volume.
+pub(super) async fn checked<T: Send + 'static>(
+    flag: &'static str,
+    check: impl FnOnce() -> T + Send + 'static,
+    report_hang: impl FnOnce(),
+) -> Result<T, tokio::task::JoinError> {
+    let mut running = blocking::spawn(check);
+    if let Ok(result) = tokio::time::timeout(CHECK_TIMEOUT, &mut running).await {
+        return result;
+    }
+    tracing::error!(
+        flag,
+        "the check of a file hangs; mend its volume before a restart"
+    );
+    report_hang();
+    running.await
+}
+
 fn spawn<E: std::error::Error + Send + 'static>(
     context: &Context,
     flag: &'static str,
@@ -92,7 +112,11 @@ fn spawn<E: std::error::Error + Send + 'static>(
     let checks = async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let Ok(loaded) = blocking::spawn(load.clone()).await else {
+            let Ok(loaded) = checked(flag, load.clone(), || {
+                is_failing.store(true, Ordering::Relaxed)
+            })
+            .await
+            else {
                 return;
             };
             let was_failing = is_failing.swap(loaded.is_err(), Ordering::Relaxed);
