@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quoin_base::wall_time::SKEW_MAX;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{EpochId, Lineage};
 use serde::{Deserialize, Serialize};
@@ -245,14 +246,22 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_ended_before(&self, later: &Self) -> Result<bool, Error> {
-        self.has_ended_by(later.began())
+        Ok(self.began() < later.began() && self.last_time()? < later.began())
     }
 
-    pub(crate) fn has_ended_by(&self, time: i64) -> Result<bool, Error> {
-        let are_older = |all: Vec<crate::Object>| all.iter().all(|it| it.time < time);
-        Ok(self.began() < time
-            && are_older(self.bases()?)
-            && are_older(self.segments(Position::default(), Position::MAX)?))
+    /// Whether this timeline had ended at `time`, or has stamps that prove a wrong clock at `now`.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn may_have_ended_by(&self, time: i64, now: i64) -> Result<bool, Error> {
+        let last = self.last_time()?;
+        Ok(last < time || last > now.saturating_add(SKEW_MAX))
+    }
+
+    fn last_time(&self) -> Result<i64, Error> {
+        let segments = self.segments(Position::default(), Position::MAX)?;
+        let times = self.bases()?.into_iter().chain(segments).map(|it| it.time);
+        Ok(times.fold(self.began(), i64::max))
     }
 
     /// Like [`Self::outlive_others`], but leaves out a timeline that has moved and `is_spared`.

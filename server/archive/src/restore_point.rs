@@ -53,14 +53,14 @@ impl RestorePoint {
     ///
     /// # Errors
     /// The storage failed.
-    pub fn seen_end(&self, other: &Timeline) -> Result<Option<Position>, Error> {
+    pub fn seen_end(&self, other: &Timeline, now: i64) -> Result<Option<Position>, Error> {
         let Some(listing) = &self.listing else {
             return Ok(None);
         };
         let end = listing.ends.get(other.id()).copied().unwrap_or_default();
         // A restore to the past gives up all that follows.
         let is_given_up = self.parent.timeline == other.id() && self.parent.revision < end.revision;
-        Ok((!is_given_up && other.has_ended_by(listing.time)?).then_some(end))
+        Ok((!is_given_up && other.may_have_ended_by(listing.time, now)?).then_some(end))
     }
 }
 
@@ -99,9 +99,10 @@ mod tests {
             (6, PARENT, None),
             (6, &Timeline::new_id(TIME - 1), Some(0)),
             (7, &Timeline::new_id(TIME + 1), None),
+            (7, &Timeline::new_id(TIME + 600_000), Some(0)),
         ] {
             let other = Timeline::new(Arc::new(Memory::default()), id);
-            let seen = point(revision).seen_end(&other).unwrap();
+            let seen = point(revision).seen_end(&other, TIME + 2).unwrap();
             assert_eq!(seen, end.map(Position::of_revision), "{revision} {id}");
         }
     }

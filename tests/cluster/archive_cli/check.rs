@@ -118,6 +118,19 @@ async fn nothing_expires_behind_a_base_that_cannot_be_read_back() {
 }
 
 #[tokio::test]
+async fn a_member_without_the_key_is_red_also_without_checks() {
+    let options = Options::new(2).flags(["--archive-check-interval=0"]);
+    let mut site = Site::prepare(options.flags(crate::support::CALM));
+    site.new_key();
+    let key = format!("--encryption-key-file={}", site.path("new.key").display());
+    site.cluster.set_flags(1, &[&key]).unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    lead(&site, 1).await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+}
+
+#[tokio::test]
 async fn a_member_without_the_key_is_red_and_as_the_leader_uploads_no_plain_base() {
     let mut site = Site::prepare(Options::new(2).flags(crate::support::CALM));
     site.new_key();

@@ -24,7 +24,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         member, archive, ..
     } = worker;
     let Some(interval) = archive.config.check_interval else {
-        return;
+        return publish_key(worker, timeline).await;
     };
     let mut checked: Checked = member.note(timeline.id());
     let place = format!(
@@ -95,6 +95,20 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         // The next tick commits it again, also if a deposed leader's note arrives late.
         let _ = member.publish(timeline.id(), &checked).await;
         sleep(archive.tick()).await;
+    }
+}
+
+/// Without checks, the other members still compare their keys with the leader's.
+async fn publish_key(worker: &Worker, timeline: &Timeline) {
+    loop {
+        let mut checked: Checked = worker.member.note(timeline.id());
+        let key = worker.archive.key().map(|key| key.id());
+        if checked.key != key {
+            checked.key = key;
+            // The next tick tries again.
+            let _ = worker.member.publish(timeline.id(), &checked).await;
+        }
+        sleep(worker.archive.tick()).await;
     }
 }
 

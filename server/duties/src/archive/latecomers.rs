@@ -19,16 +19,17 @@ pub(super) fn outlive(
     own: &Timeline,
     owner: &mut Owner,
     has_looked: bool,
+    now: &dyn Fn() -> i64,
 ) -> Result<Vec<String>, Error> {
     // An operator who has named or forced the owner has preferred it to the timelines there.
     let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
-    let mut late = grown_former(storage, own, owner)?;
+    let mut late = grown_former(storage, own, owner, now())?;
     let moved = own.outlive_except(|other| {
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
-            late = grown_former(storage, own, owner)?;
+            late = grown_former(storage, own, owner, now())?;
         }
-        let may_be_late = may_be_late || has_operator_missed(other, own)?;
+        let may_be_late = may_be_late || has_operator_missed(other, own, now())?;
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -51,6 +52,7 @@ fn grown_former(
     storage: &Arc<dyn Storage>,
     own: &Timeline,
     owner: &Owner,
+    now: i64,
 ) -> Result<Option<String>, Error> {
     let open = |id: &String| Timeline::new(Arc::clone(storage), id);
     let line = Vec::from_iter(owner.line.iter().rev().take(1 + FORMERS_MAX).map(open));
@@ -75,7 +77,7 @@ fn grown_former(
                 Err(_) if child.id() != own.id() => None,
                 read => read?,
             };
-            known = point.map_or(Ok(None), |it| it.seen_end(former))?;
+            known = point.map_or(Ok(None), |it| it.seen_end(former, now))?;
         }
         let is_late = match (known, restored) {
             (None, _) => false,
@@ -84,7 +86,7 @@ fn grown_former(
             }
             // A cluster that an operator has replaced may still run.
             (Some(known), None) => {
-                has_grown(former, child, known)? && former.has_ended_before(child)?
+                has_grown(former, child, known)? && former.may_have_ended_by(child.began(), now)?
             }
         };
         if is_late {
@@ -95,8 +97,8 @@ fn grown_former(
 }
 
 /// Whether `other` has objects that the operator who restored `own` could not see.
-fn has_operator_missed(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
-    let seen = RestorePoint::of(own)?.map_or(Ok(None), |it| it.seen_end(other))?;
+fn has_operator_missed(other: &Timeline, own: &Timeline, now: i64) -> Result<bool, Error> {
+    let seen = RestorePoint::of(own)?.map_or(Ok(None), |it| it.seen_end(other, now))?;
     seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
 }
 

@@ -116,9 +116,10 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         );
     }
     figures.lacks_key = lacks_key;
-    figures.is_check_failing = (checked.is_failing || lacks_key || figures.is_out_of_reach)
+    figures.is_check_failing = (checked.is_failing || figures.is_out_of_reach)
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
+        || lacks_key
         || is_file_rejected
         || figures.has_other_flags
         || archive.cannot_restore;
