@@ -75,7 +75,8 @@ pub(super) async fn byte_seconds(local: &Local, etcd: &Connection) -> Result<f64
     Ok(seconds)
 }
 
-async fn time_upload(etcd: &Connection, bytes: usize) -> Result<Duration> {
+/// The time of a call of this size that etcd does not commit.
+pub(super) async fn time_upload(etcd: &Connection, bytes: usize) -> Result<Duration> {
     // etcd skips the unknown field.
     let (padding, mut least) = (vec![0_u8; bytes], Duration::MAX);
     // One call alone may have met a stall.

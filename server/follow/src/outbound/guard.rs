@@ -140,10 +140,10 @@ impl Mirror<'_> {
             session.note_current(began);
             return self.renewals.check_alive().map(|()| Progress::Current);
         }
-        if session.has_concern(Concern::Renewals) {
+        if let Err(overdue) = self.renewals.check_timely() {
             // Behind the fence, a lease that runs out makes no revision.
             self.fence(&etcd).await?;
-            return Err(Error::HeldBack("its leases are renewed too late"));
+            return Err(overdue);
         }
         if began < self.unsettled_until {
             // Behind later revisions, such a write could create its keys a second time.

@@ -159,6 +159,7 @@ impl<'a> Mirror<'a> {
     }
 
     pub(super) async fn unfence(&mut self, etcd: &Connection) -> Result<()> {
+        self.renewals.check_timely()?;
         if self.is_fenced {
             self.renewals.check_fresh()?;
             Box::pin(self.guarding.lift_fence(etcd)).await?;

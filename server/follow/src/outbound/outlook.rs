@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, tim
 use quoin_base::blocking;
 use tokio::time::{Instant, sleep};
 
-use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes};
+use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes, time_upload};
 use super::guard::{close, closing};
 use super::{backlog, mirror::room_below, renewals, transaction};
 use crate::error::{Error, Result};
@@ -241,9 +241,13 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
     let mirrored = session.mark().mirrored_revision;
     sizes.retain(|it| it.last_revision > mirrored);
-    let problem = slow_link(session, &etcd, sizes).await?;
-    let shortfall = || renewals::shortfall(session.lease_ttls().into_values(), pace.round_trip);
-    session.set_concern(Concern::SlowLink, problem.or_else(shortfall));
+    let mut problem = slow_link(session, &etcd, sizes).await?;
+    let shortfall = |trip| renewals::shortfall(session.lease_ttls().into_values(), trip);
+    if problem.is_none() && shortfall(pace.round_trip).is_some() {
+        // A renewal waits for no disk of etcd.
+        problem = shortfall(time_upload(&etcd, 0).await?);
+    }
+    session.set_concern(Concern::SlowLink, problem);
     // The replay compacts etcd too, so at least these revisions must fit.
     let compacted = session.store.compact_revision();
     let kept = sizes.iter().filter(|it| it.last_revision > compacted);

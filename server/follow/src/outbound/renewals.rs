@@ -3,7 +3,7 @@
 //! The fence refuses expiries, but etcd renews no lease that has run out behind it. Only a new
 //! leader of etcd gives such a lease its TTL again.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -39,6 +39,8 @@ pub(super) struct Renewals {
     /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
     expired: Mutex<Option<i64>>,
     bypass: Mutex<Bypass>,
+    /// The last pass has left a lease with less than a third of its TTL.
+    is_overdue: AtomicBool,
     /// The passes of renewals that have begun, and that have ended.
     passes_counts: [AtomicU64; 2],
 }
@@ -116,6 +118,14 @@ impl Renewals {
         }
     }
 
+    /// Like [`Self::check_fresh`] as of the last pass, and cheap enough for every write.
+    pub(super) fn check_timely(&self) -> Result<()> {
+        match self.is_overdue.load(Ordering::Relaxed) {
+            true => Err(NOT_RENEWED),
+            false => Ok(()),
+        }
+    }
+
     /// Fails while a lease has run out behind the fence, which stops a rollback.
     pub(super) fn check_alive(&self) -> Result<()> {
         self.expired.lock().map_or(Ok(()), |_| Err(NOT_RENEWED))
@@ -142,9 +152,9 @@ impl Renewals {
             let is_behind = due.len() == STEP_COUNT;
             // A failure shows as a lease that is not fresh.
             let is_answered = self.renew(session, due).await.is_ok();
-            if is_answered {
-                session.set_concern(Concern::Renewals, self.overload());
-            }
+            let overload = self.overload();
+            self.is_overdue.store(overload.is_some(), Ordering::Relaxed);
+            session.set_concern(Concern::Renewals, overload.filter(|_| is_answered));
             if !is_answered || !is_behind {
                 sleep(LOOK_INTERVAL).await;
             }
@@ -175,12 +185,15 @@ impl Renewals {
         Ok(bypass.own.clone().unwrap_or(shared))
     }
 
-    /// Reports leases that were left too long, although etcd answers.
+    /// Reports leases that were left too long.
     fn overload(&self) -> Option<String> {
         let is_late = |it: &&Lease| it.renewed.is_some() && it.has_used(2);
         let count = self.leases.lock().values().filter(is_late).count();
-        (count > 0)
-            .then(|| format!("the renewal of {count} leases in etcd is overdue; {FEWER_LEASES}"))
+        (count > 0).then(|| {
+            format!(
+                "the renewal of {count} leases in etcd is overdue; if this lasts, {FEWER_LEASES}"
+            )
+        })
     }
 
     /// The earliest deadline first, so that short leases starve no long one.
@@ -209,7 +222,7 @@ impl Renewals {
         // the shared connection whether the member has failed.
         let is_first_timeout = had_answers && self.expired.lock().is_some();
         if renewed.is_err() && !is_first_timeout {
-            *self.bypass.lock() = Bypass::default();
+            std::mem::take(&mut *self.bypass.lock()).share_failure();
         }
         renewed
     }
@@ -251,9 +264,9 @@ impl Renewals {
     }
 }
 
-/// Tells beforehand that leases with these `ttls` could not all keep a third of them.
+/// Tells beforehand that leases with these `ttls` could not all be renewed at half of them.
 pub(super) fn shortfall(ttls: impl Iterator<Item = i64>, round_trip: Duration) -> Option<String> {
-    let needed: f64 = ttls.map(|ttl| 1.5 / ttl.max(1) as f64).sum();
+    let needed: f64 = ttls.map(|ttl| 2.0 / ttl.max(1) as f64).sum();
     let possible = RENEWALS_IN_FLIGHT as f64 / round_trip.as_secs_f64();
     (needed > possible).then(|| {
         format!(
@@ -317,7 +330,7 @@ mod tests {
     #[test]
     fn the_round_trip_limits_the_leases() {
         let round_trip = Duration::from_millis(100);
-        assert_eq!(shortfall([15; 6000].into_iter(), round_trip), None);
-        assert!(shortfall([15; 7000].into_iter(), round_trip).is_some());
+        assert_eq!(shortfall([15; 4500].into_iter(), round_trip), None);
+        assert!(shortfall([15; 5000].into_iter(), round_trip).is_some());
     }
 }

@@ -14,7 +14,7 @@ use tokio::{sync::Notify, time::Instant};
 use crate::error::{Error, Result};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, census::Census};
-use crate::{member::step, notes::Note, session::Session};
+use crate::{member::TICK, member::step, notes::Note, session::Session};
 
 /// A session after a cut, as `move back` steers it.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct Guarding {
     /// Why the last round of the replay failed, if only the operator can remove the cause.
     pub(crate) obstacle: Mutex<Option<String>>,
     /// When etcd has last taken grants or revocations, which leave its lag as it is.
-    pub(crate) leases_written_at: Mutex<Option<Instant>>,
+    pub(super) leases_written_at: Mutex<Option<Instant>>,
     pub(super) fence: Fence,
     /// For each endpoint: the writes that it has refused, and since when that number is unchanged.
     refusals: Mutex<BTreeMap<usize, (i64, Instant)>>,
@@ -57,6 +57,10 @@ impl Guarding {
             leases_written_at: None.into(),
             refusals: Mutex::default(),
         }
+    }
+
+    pub(crate) fn is_writing_leases(&self) -> bool {
+        (self.leases_written_at.lock()).is_some_and(|at| at.elapsed() < 3 * TICK)
     }
 
     /// Whether the operator allows the fence to be down now.

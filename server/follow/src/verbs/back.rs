@@ -160,18 +160,20 @@ async fn catch_up(guarding: &Guarding) -> Result<Duration> {
     let (session, wake, obstacle) = (&guarding.session, &guarding.wake, &guarding.obstacle);
     let activity = session.begin("writing changes to etcd");
     let (began, mut figures) = (Instant::now(), session.figures.subscribe());
-    let (mut least_lag, mut shrunk) = (i64::MAX, began);
+    let (mut least_lag, mut shrunk, mut mirrored) = (i64::MAX, began, 0);
     wake.notify_one();
     while timeout(TICK, figures.wait_for(|it| it.current_at >= Some(began)))
         .await
         .is_err()
     {
-        let lag = session.revision() - session.mark().mirrored_revision;
+        let before = std::mem::replace(&mut mirrored, session.mark().mirrored_revision);
+        let lag = session.revision() - mirrored;
         activity.set(format!("writing changes to etcd: {lag} revisions left"));
         if lag < least_lag {
             (least_lag, shrunk) = (lag, Instant::now());
-        } else if lag == least_lag {
-            shrunk = shrunk.max(guarding.leases_written_at.lock().unwrap_or(shrunk));
+        } else if mirrored == before && guarding.is_writing_leases() {
+            // One round may grant or revoke thousands, and replays nothing meanwhile.
+            shrunk += TICK;
         }
         if !session.mark().has_way_back() || session.ended.is_cancelled() {
             return Err(Error::Superseded);
