@@ -145,7 +145,8 @@ impl Owner {
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
-        if let Some(source) = timeline.source()? {
+        // The source may be in cold storage.
+        if let Ok(Some(source)) = timeline.source() {
             // This outlasts a loss of `owner.json`, after which every owner is a presumed one.
             let (time, ends) = (timeline.began(), timeline.outlived()?);
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));

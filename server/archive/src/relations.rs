@@ -246,22 +246,22 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_ended_before(&self, later: &Self) -> Result<bool, Error> {
-        Ok(self.began() < later.began() && self.last_time()? < later.began())
+        Ok(self.began() < later.began() && self.last_time(Position::default())? < later.began())
     }
 
-    /// Whether this timeline had ended at `time`, or has stamps that prove a wrong clock at `now`.
+    /// Whether the objects after `known` are older than `time`, or prove a wrong clock at `now`.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn may_have_ended_by(&self, time: i64, now: i64) -> Result<bool, Error> {
-        let last = self.last_time()?;
+    pub fn may_have_ended_by(&self, known: Position, time: i64, now: i64) -> Result<bool, Error> {
+        let last = self.last_time(known)?;
         Ok(last < time || last > now.saturating_add(SKEW_MAX))
     }
 
-    fn last_time(&self) -> Result<i64, Error> {
-        let segments = self.segments(Position::default(), Position::MAX)?;
-        let times = self.bases()?.into_iter().chain(segments).map(|it| it.time);
-        Ok(times.fold(self.began(), i64::max))
+    fn last_time(&self, after: Position) -> Result<i64, Error> {
+        let objects = [self.bases()?, self.segments(after, Position::MAX)?].concat();
+        let times = objects.iter().filter(|it| it.to > after).map(|it| it.time);
+        Ok(times.max().unwrap_or(self.began()))
     }
 
     /// Like [`Self::outlive_others`], but leaves out a timeline that has moved and `is_spared`.

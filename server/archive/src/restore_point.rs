@@ -60,7 +60,7 @@ impl RestorePoint {
         let end = listing.ends.get(other.id()).copied().unwrap_or_default();
         // A restore to the past gives up all that follows.
         let is_given_up = self.parent.timeline == other.id() && self.parent.revision < end.revision;
-        Ok((!is_given_up && other.may_have_ended_by(listing.time, now)?).then_some(end))
+        Ok((!is_given_up && other.may_have_ended_by(end, listing.time, now)?).then_some(end))
     }
 }
 

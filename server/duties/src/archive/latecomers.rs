@@ -86,7 +86,8 @@ fn grown_former(
             }
             // A cluster that an operator has replaced may still run.
             (Some(known), None) => {
-                has_grown(former, child, known)? && former.may_have_ended_by(child.began(), now)?
+                has_grown(former, child, known)?
+                    && former.may_have_ended_by(known, child.began(), now)?
             }
         };
         if is_late {
