@@ -426,3 +426,11 @@ fn only_a_working_copy_with_a_free_lock_is_removed() {
     assert_eq!(files.map(|it| it.exists()), [false, true, true]);
     assert!(used.path_of("LOCK").exists());
 }
+
+#[test]
+fn a_working_copy_in_the_data_directory_bars_no_restore() {
+    let data = tempfile::tempdir().unwrap();
+    let used = crate::scratch::Scratch::create(data.path()).unwrap();
+    crate::place::MemberPlace::claim(data.path()).unwrap();
+    assert!(used.path_of("LOCK").exists());
+}

@@ -83,7 +83,7 @@ pub(super) async fn checked<T: Send + 'static>(
     }
     tracing::error!(
         flag,
-        "the check of a file hangs; mend its volume before a restart"
+        "the check of a file hangs; mend the member's volumes before a restart"
     );
     report_hang();
     running.await
@@ -131,4 +131,18 @@ fn spawn<E: std::error::Error + Send + 'static>(
         }
     };
     context.tasks.spawn_until_stopped("start files", checks);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_check_that_hangs_is_reported_and_awaited() {
+        let (release, volume) = std::sync::mpsc::channel();
+        let check = move || volume.recv_timeout(4 * CHECK_TIMEOUT);
+        let check = checked("flag", check, || release.send(7).unwrap());
+        let (result, ()) = tokio::join!(check, tokio::time::advance(2 * CHECK_TIMEOUT));
+        assert_eq!(result.unwrap(), Ok(7));
+    }
 }

@@ -185,9 +185,24 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 /// The system's, or that of [`check_anchors`].
 pub fn remove_tree(directory: &Path) -> io::Result<()> {
     check_anchors(directory)?;
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+    // NFS and FUSE drop the hidden name of an unlinked file a moment after it is closed.
+    let mut pauses = [10, 100, 1000]
+        .map(std::time::Duration::from_millis)
+        .into_iter();
+    loop {
+        match fs::remove_dir_all(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy
+                ) =>
+            {
+                std::thread::sleep(pauses.next().ok_or(error)?);
+                check_anchors(directory)?;
+            }
+            removed => return removed,
+        }
     }
 }
 

@@ -230,13 +230,14 @@ impl Checkpointer {
         let directory = self.shared.state.root().to_owned();
         let explained = |error: Error| error.explained(&directory);
         loop {
-            let task = match self.next_task(last, looked) {
+            let task = self.next_task(last, looked);
+            *self.shared.step_began.lock() = (!matches!(task, Task::Wait(_))).then(Instant::now);
+            let task = match task {
                 Task::Look if self.finds_garbage().map_err(explained)? => {
                     Task::Checkpoint(Vec::new())
                 }
                 task => task,
             };
-            *self.shared.step_began.lock() = (!matches!(task, Task::Wait(_))).then(Instant::now);
             if !matches!(
                 task,
                 Task::Wait(_) | Task::Look | Task::Scrub | Task::Verify

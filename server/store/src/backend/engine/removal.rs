@@ -30,7 +30,7 @@ pub(super) fn remove_gradually(directory: &Path) -> io::Result<()> {
     if fs::remove_dir_all(directory).is_err() {
         // NFS keeps a name for each open file.
         files.clear();
-        return fs::remove_dir_all(directory);
+        return quoin_raft::storage::remove_tree(directory);
     }
     if !files.is_empty() {
         let thread = std::thread::Builder::new().name("removal".to_owned());
