@@ -145,6 +145,10 @@ impl Mirror<'_> {
             self.fence(&etcd).await?;
             return Err(overdue);
         }
+        if self.is_fenced {
+            // Reverse replication leaves the fence up until the first write.
+            self.renewals.check_alive()?;
+        }
         if began < self.unsettled_until {
             // Behind later revisions, such a write could create its keys a second time.
             return Err(Error::HeldBack(

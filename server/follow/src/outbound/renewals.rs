@@ -41,6 +41,8 @@ pub(super) struct Renewals {
     bypass: Mutex<Bypass>,
     /// The last pass has left a lease with less than a third of its TTL.
     is_overdue: AtomicBool,
+    /// Of the last renewal that etcd has answered.
+    round_trip: Mutex<Duration>,
     /// The passes of renewals that have begun, and that have ended.
     passes_counts: [AtomicU64; 2],
 }
@@ -187,7 +189,10 @@ impl Renewals {
 
     /// Reports leases that were left too long.
     fn overload(&self) -> Option<String> {
-        let is_late = |it: &&Lease| it.renewed.is_some() && it.has_used(2);
+        let is_late = |it: &&Lease| match it.renewed {
+            Some(_) => it.has_used(2),
+            None => it.deadline < Instant::now(),
+        };
         let count = self.leases.lock().values().filter(is_late).count();
         (count > 0).then(|| {
             format!(
@@ -232,7 +237,8 @@ impl Renewals {
         let expired = *self.expired.lock();
         if let Some(id) = expired {
             // The other leases can wait, because a revival restarts them all.
-            revive(session, etcd, id).await?;
+            let limit = ANSWER_TIMEOUT / 2 + *self.round_trip.lock();
+            revive(session, etcd, id, limit).await?;
             *self.expired.lock() = None;
         }
         let answers = stream::iter(ids).map(|id| async move {
@@ -249,6 +255,7 @@ impl Renewals {
                 return Err(NOT_RENEWED);
             };
             let (ttl, mut leases) = (ttl?, self.leases.lock());
+            *self.round_trip.lock() = sent.elapsed();
             // The mirror may have revoked the lease meanwhile, and granted it again.
             if leases
                 .get(&id)
@@ -287,9 +294,9 @@ pub(crate) async fn renew_before_fence(session: &Session) -> Result<()> {
 }
 
 /// Moves etcd's leadership if the lease has run out.
-async fn revive(session: &Session, etcd: &Connection, id: i64) -> Result<()> {
+async fn revive(session: &Session, etcd: &Connection, id: i64, limit: Duration) -> Result<()> {
     // The renewal may as well have met a frozen member, and then the other leases cannot wait.
-    let asked = within(ANSWER_TIMEOUT / 2, "a lease's TTL", etcd.time_to_live(id));
+    let asked = within(limit, "a lease's TTL", etcd.time_to_live(id));
     if asked.await??.is_none_or(|lease| lease.ttl > 0) {
         return Ok(());
     }
