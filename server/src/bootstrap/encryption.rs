@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
-use quoin_base::{config::ServerConfig, error_chain::error_chain};
+use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_duties::archive::ArchiveKeys;
 use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
@@ -156,7 +156,8 @@ impl Encryption {
                 kept.map_err(|it| ("member/keyring is lost, and cannot be written", it))
             };
             let report_hang = || self.archive_keys.lock().is_file_rejected = true;
-            let looked = start_files::checked("encryption-key-file", look, report_hang);
+            let looked =
+                start_files::checked("encryption-key-file", blocking::spawn(look), report_hang);
             let Ok(looked) = looked.await else { return };
             self.archive_keys.lock().is_file_rejected = looked.is_err();
             match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {

@@ -72,12 +72,12 @@ fn check_log(path: &Path) -> io::Result<()> {
 }
 
 /// Runs `check` to its end, because a second one would only block another thread on a hung volume.
-pub(super) async fn checked<T: Send + 'static>(
+pub(super) async fn checked<T>(
     flag: &'static str,
-    check: impl FnOnce() -> T + Send + 'static,
+    check: impl Future<Output = T>,
     report_hang: impl FnOnce(),
-) -> Result<T, tokio::task::JoinError> {
-    let mut running = blocking::spawn(check);
+) -> T {
+    let mut running = std::pin::pin!(check);
     if let Ok(result) = tokio::time::timeout(CHECK_TIMEOUT, &mut running).await {
         return result;
     }
@@ -112,7 +112,7 @@ fn spawn<E: std::error::Error + Send + 'static>(
     let checks = async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let Ok(loaded) = checked(flag, load.clone(), || {
+            let Ok(loaded) = checked(flag, blocking::spawn(load.clone()), || {
                 is_failing.store(true, Ordering::Relaxed)
             })
             .await
@@ -139,10 +139,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_check_that_hangs_is_reported_and_awaited() {
-        let (release, volume) = std::sync::mpsc::channel();
-        let check = move || volume.recv_timeout(4 * CHECK_TIMEOUT);
-        let check = checked("flag", check, || release.send(7).unwrap());
-        let (result, ()) = tokio::join!(check, tokio::time::advance(2 * CHECK_TIMEOUT));
-        assert_eq!(result.unwrap(), Ok(7));
+        let (release, volume) = tokio::sync::oneshot::channel();
+        let check = tokio::time::timeout(2 * CHECK_TIMEOUT, volume);
+        let result = checked("flag", check, || release.send(7).unwrap()).await;
+        assert_eq!(result, Ok(Ok(7)));
     }
 }

@@ -1,6 +1,7 @@
 //! Loads a member's certificates, generating them for auto TLS, and reports their expiry.
 
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{sync::Arc, time::Duration};
 
 use quoin_base::{
     config::{ServerConfig, TlsEndpoint, Url},
@@ -93,15 +94,16 @@ impl Tls {
                 );
             }
             if !expiries.is_empty() {
-                let watched = credentials.clone();
+                let (watched, hangs) = (credentials.clone(), Arc::new(AtomicBool::new(false)));
+                let warnings = warn(side, credentials.clone(), Arc::clone(&hangs));
                 metrics.add_source(
                     SourceKind::Gauge,
                     "quoin_tls_reload_failing",
                     "1 while a TLS file cannot be loaded, so that the member would not start.",
                     &[("side", side)],
-                    move || f64::from(watched.has_unusable_file()),
+                    move || f64::from(watched.has_unusable_file() || hangs.load(Ordering::Relaxed)),
                 );
-                tasks.spawn_until_stopped("certificate expiry", warn(side, credentials.clone()));
+                tasks.spawn_until_stopped("certificate expiry", warnings);
             }
             if credentials.settings().crl.is_some() {
                 tasks.spawn_until_stopped("revocation lists", reload(credentials.clone()));
@@ -117,7 +119,7 @@ async fn reload(credentials: Credentials) {
     }
 }
 
-async fn warn(side: &'static str, credentials: Credentials) {
+async fn warn(side: &'static str, credentials: Credentials, hangs: Arc<AtomicBool>) {
     let mut warned = Vec::new();
     loop {
         let before = std::mem::take(&mut warned);
@@ -141,7 +143,14 @@ async fn warn(side: &'static str, credentials: Credentials) {
             warned.push((expiry.kind, days));
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        credentials.refresh().await;
+        let flag = match side {
+            "peer" => "peer-cert-file",
+            "follow" => "follow-cert",
+            _ => "cert-file",
+        };
+        let report_hang = || hangs.store(true, Ordering::Relaxed);
+        super::start_files::checked(flag, credentials.refresh(), report_hang).await;
+        hangs.store(false, Ordering::Relaxed);
     }
 }
 
