@@ -113,6 +113,8 @@ pub(crate) struct LogPlace {
     path: PathBuf,
     /// Whether it goes when this is dropped.
     is_given_up: bool,
+    /// Whether it was made here. Inside the data directory, it would bar the next claim.
+    is_ours: bool,
     /// The log of a volume that is mounted meanwhile must not go in its place.
     _anchor: Option<Anchor>,
 }
@@ -127,6 +129,7 @@ impl LogPlace {
             _ => Err(not_empty("wal-dir", path)),
         };
         check_free()?;
+        let is_ours = !path.exists();
         make_directory(path)?;
         let anchor = Anchor::new(path);
         // Again, because only this listing is certainly that of the anchored directory.
@@ -144,6 +147,7 @@ impl LogPlace {
         Ok(Self {
             path: path.to_owned(),
             is_given_up: true,
+            is_ours,
             _anchor: anchor,
         })
     }
@@ -197,6 +201,9 @@ impl Drop for LogPlace {
     fn drop(&mut self) {
         if self.is_given_up && self.path.join(LOG_MARK).exists() {
             let _ = remove_with_mark(&self.path);
+            if self.is_ours {
+                let _ = fs::remove_dir(&self.path);
+            }
         }
     }
 }

@@ -434,3 +434,10 @@ fn a_working_copy_in_the_data_directory_bars_no_restore() {
     crate::place::MemberPlace::claim(data.path()).unwrap();
     assert!(used.path_of("LOCK").exists());
 }
+
+#[test]
+fn a_log_directory_that_was_given_up_bars_no_restore() {
+    let data = tempfile::tempdir().unwrap();
+    crate::place::LogPlace::claim(&data.path().join("wal"), data.path()).unwrap();
+    crate::place::MemberPlace::claim(data.path()).unwrap();
+}
