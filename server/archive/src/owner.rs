@@ -76,6 +76,15 @@ impl Heir {
         Ok(document::read(storage, CLAIMANT_NAME)? == Some((member_id, self.origin)))
     }
 
+    /// Whether it was last called for this heir's data, but not for `member_id`.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_other_claimant(&self, storage: &dyn Storage, member_id: u64) -> Result<bool, Error> {
+        let claimant: Option<(u64, Option<u64>)> = document::read(storage, CLAIMANT_NAME)?;
+        Ok(claimant.is_some_and(|(id, origin)| id != member_id && origin == self.origin))
+    }
+
     /// Whether a new cluster is this heir. A drill with the same token has its id too, and so has a
     /// member whose restored volume is not mounted.
     pub fn is(&self, cluster_id: u64, origin: u64) -> bool {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quoin_tests::{cluster::Options, wait};
+use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, production, start_and_write};
@@ -127,6 +127,9 @@ async fn a_member_without_the_key_is_red_also_without_checks() {
     site.cluster.start_all().unwrap();
     site.cluster.wait_ready().await.unwrap();
     lead(&site, 1).await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    lead(&site, 0).await;
+    site.write(&["put a 1", "put a 2", "put a 3"]).await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
 }
 
@@ -289,14 +292,21 @@ async fn segments_that_return_between_a_restore_and_its_start_contest_the_owner(
     fs::rename(&folder, site.path("whole")).unwrap();
     fs::rename(site.path("early"), &folder).unwrap();
 
-    let mut restored = site.prepare_other(&[]);
-    let member = restored.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
+    let owner = fs::read(site.path("archive/owner.json")).unwrap();
+    let mut restored = Cluster::prepare(Options::new(2).flags(&site.flags)).unwrap();
+    let restore = |member, flags: &str| {
+        let member = restored.founding_flags(member).unwrap().join(" ");
+        site.run(
+            &format!("snapshot restore archive {member} {flags} --take-over"),
+            0,
+        )
+        .0
+    };
+    let printed = restore(0, BUMP);
     fs::remove_dir_all(&folder).unwrap();
     fs::rename(site.path("whole"), &folder).unwrap();
+    fs::write(site.path("archive/owner.json"), owner).unwrap();
+    restore(1, printed.lines().last().unwrap().trim());
     restored.start_all().unwrap();
     site.wait_roles(&["rival", "rival"]).await;
 }

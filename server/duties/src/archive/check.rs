@@ -23,14 +23,14 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let Worker {
         member, archive, ..
     } = worker;
-    let Some(interval) = archive.config.check_interval else {
-        return publish_key(worker, timeline).await;
-    };
     let mut checked: Checked = member.note(timeline.id());
     let place = format!(
         "{:x}",
         crc32fast::hash(archive.config.url.to_string().as_bytes())
     );
+    let Some(interval) = archive.config.check_interval else {
+        return publish_key(worker, timeline, &format!(" at {place}")).await;
+    };
     if (checked.subject.rsplit_once(" at ")).is_some_and(|(_, checked)| checked != place) {
         // The operator has moved the archive, and nothing has read it there.
         checked.succeeded_at = 0;
@@ -99,12 +99,15 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
 }
 
 /// Without checks, the other members still compare their keys with the leader's.
-async fn publish_key(worker: &Worker, timeline: &Timeline) {
+async fn publish_key(worker: &Worker, timeline: &Timeline, place: &str) {
     loop {
         let mut checked: Checked = worker.member.note(timeline.id());
         let key = worker.archive.key().map(|key| key.id());
-        if checked.key != key {
-            checked.key = key;
+        let is_moved = !checked.subject.ends_with(place);
+        // Under a leader without a key, the sealed objects stay until the URL changes.
+        let key = key.or(checked.key.clone().filter(|_| !is_moved));
+        if checked.key != key || is_moved && key.is_some() {
+            (checked.key, checked.subject, checked.succeeded_at) = (key, place.to_owned(), 0);
             // The next tick tries again.
             let _ = worker.member.publish(timeline.id(), &checked).await;
         }

@@ -60,6 +60,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
+            warn_of_later_writes(&point, &catalog);
             let ends = catalogs
                 .iter()
                 .map(|it| (it.id().to_owned(), it.end()))
@@ -88,6 +89,17 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         position_text(point.position),
     );
     output::write(text.as_bytes())
+}
+
+/// They may have been copied back since the operator chose `point` for another member.
+fn warn_of_later_writes(point: &Point, catalog: &Catalog) {
+    let (restored, end) = (point.position.revision, catalog.end().revision);
+    if restored < end {
+        crate::complain(&format!(
+            "The timeline reaches revision {end}, and the new cluster gives up its writes after \
+             {restored}. To keep them, restore all members again with a later --to."
+        ));
+    }
 }
 
 /// `revision` is the new cluster's first.
@@ -183,9 +195,9 @@ fn take_over(source: &Source, heir: Heir, member_id: u64, listing: Listing) -> R
     let claim = || {
         let named = Owner::read(&*storage)?.and_then(|it| it.heir);
         // The operator has chosen the state for the first member, and the others only repeat it.
-        let is_further_member = named
-            .is_some_and(|it| (it.cluster_id, it.origin) == (heir.cluster_id, heir.origin))
-            && !heir.has_claimant(&*storage, member_id)?;
+        // A copy of the archive that ends between them erases the heir.
+        let is_further_member = named.is_none_or(|it| it.cluster_id == heir.cluster_id)
+            && heir.has_other_claimant(&*storage, member_id)?;
         if !is_further_member {
             let (parent, listing) = (heir.parent.clone(), Some(listing));
             RestorePoint { parent, listing }.write(&*storage)?;
