@@ -216,7 +216,7 @@ impl Renewals {
     }
 
     async fn renew(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
-        if ids.is_empty() {
+        if ids.is_empty() && self.expired.lock().is_none() {
             return Ok(());
         }
         self.passes_counts[0].fetch_add(1, Ordering::Relaxed);
