@@ -34,11 +34,15 @@ impl RestorePoint {
     /// # Errors
     /// The storage failed.
     pub fn of(timeline: &Timeline) -> Result<Option<Self>, Error> {
-        let Some(source) = timeline.source()? else {
-            return Ok(None);
-        };
-        let recorded: Option<Self> = document::read(timeline.storage(), NAME)?;
-        Ok(recorded.filter(|it| it.parent == source.parent))
+        (timeline.source()?).map_or(Ok(None), |it| Self::read(timeline.storage(), &it.parent))
+    }
+
+    /// `None` unless the record is of a restore of `parent`.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn read(storage: &dyn Storage, parent: &Parent) -> Result<Option<Self>, Error> {
+        Ok(document::read(storage, NAME)?.filter(|it: &Self| it.parent == *parent))
     }
 
     /// Replaces the object.

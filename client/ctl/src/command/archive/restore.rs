@@ -193,10 +193,13 @@ fn named_heir(
 fn take_over(source: &Source, heir: Heir, member_id: u64, listing: Listing) -> Result<(), Failure> {
     let storage = source.storage()?;
     let claim = || {
-        let named = Owner::read(&*storage)?.and_then(|it| it.heir);
+        let owner = Owner::read(&*storage)?.unwrap_or_default();
         // The operator has chosen the state for the first member, and the others only repeat it.
-        // A copy of the archive that ends between them erases the heir.
-        let is_further_member = named.is_none_or(|it| it.cluster_id == heir.cluster_id)
+        // A copy of the archive that ends between them erases the heir. After a contest, the
+        // operator chooses anew.
+        let is_further_member = owner.heir.map_or(owner.contested_by.is_none(), |it| {
+            it.cluster_id == heir.cluster_id
+        }) && RestorePoint::read(&*storage, &heir.parent)?.is_some()
             && heir.has_other_claimant(&*storage, member_id)?;
         if !is_further_member {
             let (parent, listing) = (heir.parent.clone(), Some(listing));
