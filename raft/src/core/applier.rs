@@ -175,6 +175,8 @@ impl<S: StateMachine> Applier<S> {
             .map_err(io::Error::other)?
             .map_err(io::Error::other)?;
         failpoint!("raft-snapshot-after-install");
+        // Before readers are woken, who may look at the count next.
+        self.shared.metrics.snapshots_received.add(1);
         self.pins.forget();
         self.shared.applied_terms.extend(meta.last_log_id);
         let membership = meta.last_membership.membership().clone();
@@ -186,7 +188,6 @@ impl<S: StateMachine> Applier<S> {
             .note_applied(applied.log_id.map_or(0, |id| id.index));
         *self.durable.lock() = applied;
         (self.applied_since, self.applied_bytes_since) = (0, 0);
-        self.shared.metrics.snapshots_received.add(1);
         Ok(())
     }
 
