@@ -194,10 +194,10 @@ fn what_is_there_is_never_touched_and_half_a_directory_never_stays() {
     new.write(&chunk[..40]).unwrap();
     assert!(begin().unwrap_err().to_string().contains("another process"));
     assert!(new.finish(POSITION).is_err());
-    assert!(!data.exists());
-    assert_eq!(fs::read_dir(&wal).unwrap().count(), 0);
+    assert!(!data.exists() && !wal.exists());
 
     // What a crash leaves is removed.
+    fs::create_dir(&wal).unwrap();
     fs::create_dir_all(data.join("member.partial/backend")).unwrap();
     fs::write(data.join("member.partial/identity.json"), "{").unwrap();
     let mark = wal.join("PARTIAL");
