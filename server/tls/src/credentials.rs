@@ -143,11 +143,9 @@ impl Credentials {
     /// Whether the last refresh met a file that it could not load, and so kept an earlier one.
     pub fn has_unusable_file(&self) -> bool {
         let loaded = &self.loaded;
-        (loaded.identity.iter().chain(&loaded.client_identity))
-            .map(|it| &it.is_unusable)
-            .chain(loaded.authorities.iter().map(|it| &it.is_unusable))
-            .chain(loaded.established.iter().map(|it| &it.lists.is_unusable))
-            .any(|it| it.load(std::sync::atomic::Ordering::Relaxed))
+        (loaded.identity.iter().chain(&loaded.client_identity)).any(Reloading::is_unusable)
+            || loaded.authorities.iter().any(Reloading::is_unusable)
+            || loaded.established.iter().any(|it| it.lists.is_unusable())
     }
 
     /// The end of validity of each certificate file, as of the last refresh.

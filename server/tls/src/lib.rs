@@ -40,6 +40,7 @@ mod settings;
 mod stream;
 mod suites;
 mod trust;
+mod turn;
 mod verifier;
 
 pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};

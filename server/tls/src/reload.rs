@@ -15,7 +15,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 
-use crate::{LoadError, Source};
+use crate::{LoadError, Source, turn::Turns};
 
 /// A value that is parsed from `N` sources.
 pub(crate) trait Material<const N: usize>: Sized {
@@ -41,8 +41,10 @@ pub(crate) struct Reloading<T: Material<N>, const N: usize> {
     context: T::Context,
     current: ArcSwap<T>,
     /// The sources as last read would fail a start.
-    pub(crate) is_unusable: AtomicBool,
+    is_unusable: AtomicBool,
     hasher: RandomState,
+    turns: Turns,
+    is_hang_logged: AtomicBool,
     seen: Mutex<Seen<N>>,
 }
 
@@ -70,6 +72,8 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         Ok(Self {
             current: ArcSwap::from_pointee(T::parse(&sources, &contents, &context)?),
             seen: Mutex::new(Seen { stamps, hash }),
+            turns: Turns::default(),
+            is_hang_logged: AtomicBool::new(false),
             is_unusable: AtomicBool::new(false),
             sources,
             context,
@@ -81,6 +85,11 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         self.current.load_full()
     }
 
+    /// Whether the sources would fail a start, or hold it up.
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.is_unusable.load(Ordering::Relaxed) || self.turns.is_hung()
+    }
+
     /// Reads the sources again if they changed, and logs each change once. Returns whether there
     /// is a new value. Blocks.
     pub(crate) fn refresh(&self) -> bool {
@@ -88,6 +97,13 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
             Source::File(path) => fs::metadata(path).is_ok_and(|file| is_stream(&file)),
             Source::Memory(_) => false,
         };
+        let Some(_turn) = self.turns.take() else {
+            if !self.is_hang_logged.swap(true, Ordering::Relaxed) {
+                self.warn("its volume does not answer");
+            }
+            return false;
+        };
+        self.is_hang_logged.store(false, Ordering::Relaxed);
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = settled_stamps(&self.sources);
         // A pipe, such as a shell's `<(...)`, can be read only once.
@@ -104,26 +120,30 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         if std::mem::replace(&mut seen.hash, hash) == hash {
             return false;
         }
-        let path = self.sources.first().map(Source::to_string);
-        let (kind, path) = (T::NAME, path.unwrap_or_default());
         let parsed = contents.and_then(|it| T::parse(&self.sources, &it, &self.context));
         self.is_unusable.store(parsed.is_err(), Ordering::Relaxed);
         match parsed {
             Ok(value) => {
                 self.current.store(Arc::new(value));
-                tracing::info!(kind, path, "reloaded TLS file");
+                tracing::info!(kind = T::NAME, path = self.path(), "reloaded TLS file");
                 true
             }
             Err(error) => {
-                tracing::warn!(
-                    kind,
-                    path,
-                    %error,
-                    "cannot reload TLS file; keeping the last good one"
-                );
+                self.warn(&error.to_string());
                 false
             }
         }
+    }
+
+    fn warn(&self, error: &str) {
+        tracing::warn!(kind = T::NAME, path = self.path(), %error, "cannot reload TLS file; keeping the last good one");
+    }
+
+    fn path(&self) -> String {
+        self.sources
+            .first()
+            .map(Source::to_string)
+            .unwrap_or_default()
     }
 }
 
