@@ -5,6 +5,7 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path, process::Command};
 use quoin_tests::{binaries, cluster::Options, process::Process, wait};
 
 use super::fixture::Site;
+use super::ownership::{BUMP, production};
 use crate::client_tls::{command, finish};
 
 #[tokio::test]
@@ -208,4 +209,22 @@ fn an_invalid_url_is_not_repeated() {
             assert!(status == 128 && !errors.contains("hunter2"), "{errors}");
         }
     }
+}
+
+#[tokio::test]
+async fn an_heir_that_died_between_its_base_and_its_claim_is_restored_like_an_owner() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let mut heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    let restore = format!("snapshot restore archive {member} {BUMP}");
+    site.run(&format!("{restore} --take-over"), 0);
+    // The third head is the one after the base.
+    let dies = "archive-before-head=2*off->1*kill".to_owned();
+    heir.start_member_with(0, &[("QUOIN_FAILPOINTS", dies)])
+        .unwrap();
+    let ids = site.wait_roles(&["former owner", "owner"]).await;
+    heir.kill_all().unwrap();
+    fs::remove_dir_all(&heir.member(0).unwrap().data).unwrap();
+    site.says(&restore, 0, &ids[1]);
 }

@@ -1,6 +1,6 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
-use quoin_archive::{Heir, Listing, Owner, Parent, RestorePoint};
+use quoin_archive::{Heir, Listing, Owner, Parent, RestorePoint, Timeline};
 use quoin_offline::archive::{Catalog, bequeath};
 use quoin_offline::{Founder, NewDirectory};
 
@@ -166,6 +166,15 @@ fn named_heir(
         return Ok(None);
     };
     let conflict = if heir.parent != Parent::up_to(&point.timeline, point.position) {
+        // With a base it is the owner, also if it died before it could record that.
+        if let Some(timeline) = heir.timeline.map(|id| Timeline::new(storage, &id))
+            && !timeline
+                .bases()
+                .map_err(|error| failure(&error))?
+                .is_empty()
+        {
+            return Ok(None);
+        }
         // The two members would refuse each other.
         format!(
             "has other data; give --timeline={} --to={} to join it, --take-over to replace it",
