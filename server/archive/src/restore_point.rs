@@ -62,9 +62,16 @@ impl RestorePoint {
             return Ok(None);
         };
         let end = listing.ends.get(other.id()).copied().unwrap_or_default();
-        // A restore to the past gives up all that follows.
-        let is_given_up = self.parent.timeline == other.id() && self.parent.revision < end.revision;
-        Ok((!is_given_up && other.may_have_ended_by(end, listing.time, now)?).then_some(end))
+        let is_news =
+            !self.gives_up_end_of(other) && other.may_have_ended_by(end, listing.time, now)?;
+        Ok(is_news.then_some(end))
+    }
+
+    /// Whether an operator chose a point in the past of `other`, and so wants nothing after it.
+    pub fn gives_up_end_of(&self, other: &Timeline) -> bool {
+        let end = self.listing.as_ref().and_then(|it| it.ends.get(other.id()));
+        self.parent.timeline == other.id()
+            && end.is_some_and(|it| self.parent.revision < it.revision)
     }
 }
 

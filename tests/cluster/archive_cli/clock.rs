@@ -351,3 +351,27 @@ async fn no_time_silently_lacks_the_writes_of_a_clock_that_was_ahead() {
         site.write(&["put a later"]).await;
     }
 }
+
+#[tokio::test]
+async fn a_replaced_cluster_whose_clock_is_ahead_does_not_contest_a_restore_to_its_past() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put who right", "put who mistake"]).await;
+    let mut heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --to=2 --take-over"),
+        0,
+    );
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+    let ids = site.wait_roles(&["former owner", "owner"]).await;
+    let record = site.path(&format!("archive/{}/outlived.json", ids[1]));
+    let before = fs::read(&record).unwrap();
+    shift_clock(&site, 10);
+    site.write(&["put who straggler"]).await;
+    let is_outlived = || fs::read(&record).unwrap() != before;
+    wait::until_true("the owner's look", wait::DEADLINE, is_outlived)
+        .await
+        .unwrap();
+    site.wait_roles(&["former owner", "owner"]).await;
+}

@@ -72,12 +72,12 @@ fn grown_former(
             .get(former.id())
             .copied()
             .max(restored.map(Parent::position));
+        let point = || match RestorePoint::of(child) {
+            Err(_) if child.id() != own.id() => Ok(None),
+            read => read,
+        };
         if known.is_none() {
-            let point = match RestorePoint::of(child) {
-                Err(_) if child.id() != own.id() => None,
-                read => read?,
-            };
-            known = point.map_or(Ok(None), |it| it.seen_end(former, now))?;
+            known = point()?.map_or(Ok(None), |it| it.seen_end(former, now))?;
         }
         let is_late = match (known, restored) {
             (None, _) => false,
@@ -88,6 +88,7 @@ fn grown_former(
             (Some(known), None) => {
                 has_grown(former, child, known)?
                     && former.may_have_ended_by(known, child.began(), now)?
+                    && !point()?.is_some_and(|it| it.gives_up_end_of(former))
             }
         };
         if is_late {
