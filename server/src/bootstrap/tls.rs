@@ -115,7 +115,7 @@ impl Tls {
 async fn reload(credentials: Credentials) {
     loop {
         tokio::time::sleep(REVOCATION_INTERVAL).await;
-        credentials.refresh().await;
+        credentials.refresh_revocations().await;
     }
 }
 

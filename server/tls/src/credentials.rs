@@ -140,6 +140,14 @@ impl Credentials {
         self.refresh_for(false).await;
     }
 
+    /// Like [`Self::refresh`] for the revocation list alone, so that no other file holds it up.
+    pub async fn refresh_revocations(&self) {
+        let loaded = Arc::clone(&self.loaded);
+        let refresh = move || loaded.established.iter().for_each(Established::refresh);
+        // It fails only when the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(refresh).await;
+    }
+
     /// Whether the last refresh met a file that it could not load, and so kept an earlier one.
     pub fn has_unusable_file(&self) -> bool {
         let loaded = &self.loaded;

@@ -136,7 +136,12 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
     }
 
     fn warn(&self, error: &str) {
-        tracing::warn!(kind = T::NAME, path = self.path(), %error, "cannot reload TLS file; keeping the last good one");
+        tracing::warn!(
+            kind = T::NAME,
+            path = self.path(),
+            %error,
+            "cannot reload TLS file; keeping the last good one"
+        );
     }
 
     fn path(&self) -> String {
