@@ -44,16 +44,20 @@ impl Access {
     }
 
     /// Waits until the server takes this password.
-    pub(crate) async fn sign_in(mut self, name: &str, password: &str) -> Result<Self> {
+    pub(crate) async fn sign_in(self, name: &str, password: &str) -> Result<Self> {
+        let attempt = async || self.clone().sign_in_once(name, password).await;
+        wait::until("the password to be taken", wait::DEADLINE, attempt).await
+    }
+
+    pub(crate) async fn sign_in_once(mut self, name: &str, password: &str) -> Result<Self> {
         let request = AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let mut client = AuthClient::new(self.channel.clone());
-        let signed_in = wait::until("the password to be taken", wait::DEADLINE, async || {
-            client.authenticate(request.clone()).await
-        });
-        let token = signed_in.await?.into_inner().token;
+        let reply = AuthClient::new(self.channel.clone())
+            .authenticate(request)
+            .await;
+        let token = reply.map_err(refused("Authenticate"))?.into_inner().token;
         self.token = token.parse().ok();
         Ok(self)
     }

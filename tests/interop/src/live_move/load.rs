@@ -5,7 +5,7 @@
 
 use std::{
     mem,
-    sync::{Arc, OnceLock, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Instant,
 };
 
@@ -14,7 +14,7 @@ use quoin_tests::{cluster::Cluster, wait};
 use tokio::{sync::watch, task::JoinSet};
 
 use super::{
-    client::{Client, Route},
+    client::{Client, Route, USER},
     history, workloads,
 };
 use crate::{
@@ -26,28 +26,31 @@ use crate::{
 /// The size of each cluster.
 pub(super) const MEMBERS_COUNT: usize = 3;
 
-/// The clients' user, which needs the keys below `load/`. The name is also its password.
-pub(super) const USER: &str = "app";
-
 /// Dropping it ends the clients.
 pub(super) struct Load {
     clients: Vec<Arc<Client>>,
     tasks: JoinSet<Result<()>>,
     /// All watches deliver the changes after this revision.
     first_revision: i64,
+    may_lose_tokens: bool,
 }
 
 impl Load {
     /// Starts the clients on etcd, which is at `first_revision`.
-    pub(super) async fn start(etcd: &Cluster, first_revision: i64) -> Result<Self> {
+    pub(super) async fn start(
+        etcd: &Cluster,
+        first_revision: i64,
+        may_lose_tokens: bool,
+    ) -> Result<Self> {
         let mut load = Self {
             clients: Vec::new(),
             tasks: JoinSet::new(),
             first_revision,
+            may_lose_tokens,
         };
         for member in 0..MEMBERS_COUNT {
             let access = Access::open(etcd, member)?.sign_in(USER, USER).await?;
-            load.spawn(Route::Etcd, access, OnceLock::new());
+            load.spawn(Route::Etcd, access, None);
         }
         Ok(load)
     }
@@ -56,8 +59,8 @@ impl Load {
     pub(super) async fn add(&mut self, quoin: &Cluster) -> Result<()> {
         for (member, client) in self.clients.clone().iter().enumerate() {
             let access = Access::open(quoin, member)?.sign_in(USER, USER).await?;
-            client.quoin.get_or_init(|| access.clone());
-            self.spawn(Route::Quoin, client.etcd.clone(), access.into());
+            *client.quoin.lock() = Some(access.clone());
+            self.spawn(Route::Quoin, client.etcd.clone(), Some(access));
         }
         Ok(())
     }
@@ -152,12 +155,13 @@ impl Load {
         all.min().flatten().unwrap_or(self.first_revision)
     }
 
-    fn spawn(&mut self, route: Route, etcd: Access, quoin: OnceLock<Access>) {
+    fn spawn(&mut self, route: Route, etcd: Access, quoin: Option<Access>) {
         let client = Arc::new(Client {
             number: self.clients.last().map_or(0, |last| last.number + 1),
             route: watch::Sender::new(route),
             etcd,
-            quoin,
+            quoin: quoin.into(),
+            may_lose_token: self.may_lose_tokens,
             is_running: true.into(),
             are_users_changing: false.into(),
             history: Default::default(),

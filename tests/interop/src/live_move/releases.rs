@@ -23,8 +23,8 @@ use quoin_tests::{
 use tonic::Code;
 
 use super::{
-    client::Route,
-    load::{Load, MEMBERS_COUNT, USER},
+    client::{Route, USER},
+    load::{Load, MEMBERS_COUNT},
     operator::{in_folder, prepare},
 };
 use crate::{
@@ -100,7 +100,8 @@ impl<'a> Case<'a> {
                 &format!("user grant-role {USER} load"),
             ],
         )?;
-        let mut load = Load::start(&etcd, header.revision).await?;
+        let mut load =
+            Load::start(&etcd, header.revision, release.version.starts_with("3.4.")).await?;
         load.advance(Route::Etcd).await?;
         quoin.start_all()?;
         Ok(Self {

@@ -192,7 +192,9 @@ pub(super) async fn watch(client: Arc<Client>, after: i64) -> Result<()> {
                 reply = next(&what, &mut replies) => reply?,
             };
             if reply.canceled {
-                return Err(Error::malformed(what, format!("{reply:?}")));
+                let error = Error::malformed(&what, format!("{reply:?}"));
+                client.recover(route, error).await?;
+                break;
             }
             if !reply.created {
                 let events = reply.events.iter().map(event).collect::<Result<_>>()?;
@@ -221,7 +223,13 @@ pub(super) async fn hold(client: Arc<Client>) -> Result<()> {
             .await;
         let mut replies = opened.map_err(refused(&what))?.into_inner();
         while client.runs() && *client.route.borrow() == route {
-            same(&what, LOCK_SECONDS, next(&what, &mut replies).await?.ttl)?;
+            match next(&what, &mut replies).await {
+                Ok(reply) => same(&what, LOCK_SECONDS, reply.ttl)?,
+                Err(error) => {
+                    client.recover(route, error).await?;
+                    break;
+                }
+            }
             same(&key, first_token, token(&client, &key).await?)?;
             client.history.lock().renewals_count += 1;
             sleep(LOCK_PAUSE).await;
