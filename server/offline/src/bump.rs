@@ -24,9 +24,9 @@ pub(crate) fn bump(state: &mut State, amount: u64, from: &Path) -> Result<(), Of
     assert!(amount > 0, "a compaction needs a new revision");
     let refused =
         |text| OfflineError::Flags(format!("cannot bump the revision by {amount}: {text}"));
-    if !state.takes_writes() {
+    if state.follows() {
         return Err(refused(
-            "it must stay equal to that of the other cluster of the migration or standby",
+            "it must stay equal to that of the source; give the amount to `quoinctl move promote`",
         ));
     }
     let mut tx = state.store.write();
@@ -97,15 +97,15 @@ pub fn bump_in_place(config: &ServerConfig) -> Result<(), OfflineError> {
              stop one of the two and restart its clients"
         );
     }
-    if state.takes_writes() {
+    if state.follows() {
+        tracing::warn!("the revision is not bumped before a promotion, because it is the source's");
+    } else {
         bump(&mut state, amount, path)?;
         tracing::warn!(
             from,
             to = state.store.revision(),
             "bumping the revision, and compacting"
         );
-    } else {
-        tracing::warn!("the revision is not bumped, because another cluster takes the writes");
     }
     Ok(state.backend.close()?)
 }

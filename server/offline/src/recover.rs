@@ -38,11 +38,11 @@ pub struct Recovery {
 impl Plan {
     /// The revisions that [`Self::apply`] skips; unless 0, it also compacts the history. By default
     /// it skips a billion if writes may be missing, because clients may know their revisions.
-    /// A standby skips none: it fetches the missing writes from its source. A primary skips three
-    /// billion, because its standby may have been promoted.
+    /// A standby skips none before its promotion: it fetches the missing writes from its source.
+    /// A primary skips three billion, because its standby may have been promoted.
     pub fn revision_bump(&self) -> u64 {
         let is_needed =
-            !self.verdict().is_complete() && self.state().is_some_and(|it| it.takes_writes());
+            !self.verdict().is_complete() && self.state().is_some_and(|it| !it.follows());
         let default = match (is_needed, self.has_had_standby()) {
             (false, _) => 0,
             (true, false) => REVISION_BUMP,
@@ -127,6 +127,8 @@ impl Plan {
         let (source, mut state) = self.into_state()?;
         if amount > 0 {
             bump(&mut state, amount, &source.directory)?;
+        } else if !is_complete {
+            state.defer_bump();
         }
         if source.cluster_id == founder.cluster_id() {
             let text = "--initial-cluster-token and --initial-cluster are those of the lost \

@@ -13,7 +13,7 @@ use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
 use quoin_state::{
     apply::{self, Applier, Parts},
     auth::AuthStore,
-    cluster::Cluster,
+    cluster::{Cluster, member_row},
     lease,
     moving::Moving,
     proposal::Registry,
@@ -161,14 +161,25 @@ impl State {
         self.moving.mark().phase() == MovePhase::Seeding
     }
 
-    /// Whether the cluster makes its own revisions, unlike a standby or a fenced source.
-    pub(crate) fn takes_writes(&self) -> bool {
-        self.moving.takes_writes()
+    /// Whether the revisions are those of a source. A fenced or deposed cluster has its own, and
+    /// its other members may have opened again.
+    pub(crate) fn follows(&self) -> bool {
+        self.moving.mark().follows()
     }
 
-    /// Whether the cluster takes writes, and a standby could have been promoted in its place.
+    /// Whether the cluster is a primary, and a standby could have been promoted in its place.
     pub(crate) fn has_had_standby(&self) -> bool {
-        self.takes_writes() && self.moving.mark().has_had_standby()
+        !self.follows() && self.moving.mark().has_had_standby()
+    }
+
+    /// Makes a follower's next promotion skip one that this state may have missed.
+    pub(crate) fn defer_bump(&mut self) {
+        if let Some(note) = self.moving.mark().defer_bump(&self.cluster, 0) {
+            let ((key, value), mut tx) = (member_row(&note), self.store.write());
+            tx.put_row(Table::Members, &key, &value);
+            self.last.index += 1;
+            tx.commit((self.last.index, self.last.term));
+        }
     }
 
     pub(crate) fn has_rollback_window(&self) -> bool {

@@ -8,6 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
+use quoin_duties::Publisher;
 use quoin_offline::identity::Ids;
 use quoin_raft::{LogStore, Origin};
 
@@ -207,7 +208,7 @@ fn refusal(quorum: &RunningQuorum, can_rejoin: bool, is_elsewhere: bool) -> Star
 /// Whether the revision is to be bumped. Warns if it stays although clients may know later ones.
 pub(super) fn should_bump(config: &ServerConfig, stores: &Stores) -> bool {
     let is_asked = config.extended().forced_revision_bump > 0;
-    if !is_asked && stores.moving.takes_writes() {
+    if !is_asked && !stores.moving.mark().follows() {
         tracing::warn!(
             "if this member lacks acknowledged writes, their revisions are used again and watchers \
              skip new writes; before you add members, restart it once with --force-new-cluster \
@@ -230,4 +231,15 @@ pub(super) async fn bump(
     let failed = |reason| StartError::NotForced { reason };
     let bumped = bumped.map_err(|error| failed(error.to_string()))?;
     bumped.map_err(|error| failed(error_chain(&error)))
+}
+
+/// Leaves a follower's bump to its next promotion. The member must not serve before, because the
+/// operator then removes the flags.
+pub(super) async fn defer_bump(config: &ServerConfig, publisher: &Publisher) {
+    // The log may change the phase.
+    publisher.catch_up().await;
+    let (member, asked) = (&publisher.0, config.extended().forced_revision_bump);
+    if let Some(note) = member.moving.mark().defer_bump(&member.cluster, asked) {
+        publisher.publish(&note).await;
+    }
 }

@@ -455,6 +455,9 @@ impl Server {
                 publisher.publish(&note).await;
             }
         }
+        if self.config.force_new_cluster {
+            forced::defer_bump(&self.config, &publisher).await;
+        }
         publisher.publish_member(attributes).await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;

@@ -14,3 +14,4 @@ mod split_brain;
 mod split_source;
 mod standby;
 mod support;
+mod survivors;

@@ -141,15 +141,16 @@ impl Verb {
 
     /// How far the promotion skips beyond `revision`, to pass all that clients may have seen.
     async fn choose_bump(&mut self, revision: i64, figures: &Figures, has_rival: bool) -> u32 {
-        let has_forked = self.note_fork();
+        let (has_forked, deferred) = (self.note_fork(), self.note_survivor());
         let bump = match self.request.bump_revision {
-            0 if has_rival || has_forked => PROMOTION_BUMP_MAX,
-            0 => PROMOTION_BUMP,
-            given => given,
+            0 if has_rival || has_forked => deferred.max(PROMOTION_BUMP_MAX.into()),
+            0 => deferred.max(PROMOTION_BUMP.into()),
+            given => given.into(),
         };
         let is_in_reach = figures.source_revision - revision < i64::from(u32::MAX);
-        let bump = bump
-            .checked_add(self.note_restored_source(revision).await)
+        let bump = bump.saturating_add(self.note_restored_source(revision).await.into());
+        let bump = u32::try_from(bump)
+            .ok()
             .filter(|_| is_in_reach)
             .unwrap_or_else(|| {
                 let text =
@@ -201,6 +202,20 @@ impl Verb {
             self.note(Kind::Obstacle, text);
         }
         has_forked
+    }
+
+    /// The bump that a forced start or a recovery has left to this promotion; else 0.
+    fn note_survivor(&mut self) -> u64 {
+        let Some(bump) = self.local.mark().deferred_bump(&self.local.cluster) else {
+            return 0;
+        };
+        let text = format!(
+            "this cluster was forced or recovered from members that may have missed a promotion, \
+             and lacks any writes since; --bump-revision must pass them, and is at least {bump} by \
+             default"
+        );
+        self.note(Kind::Obstacle, text);
+        bump
     }
 
     async fn is_source_answering(&self) -> bool {

@@ -188,7 +188,7 @@ impl Cluster {
 
 /// Key and value of the row that stores a member's attributes. Peer URLs and
 /// learner role are Raft's and stay empty.
-pub(crate) fn member_row(attributes: &MemberAttributes) -> (Bytes, Bytes) {
+pub fn member_row(attributes: &MemberAttributes) -> (Bytes, Bytes) {
     let record = MemberRecord {
         id: attributes.member_id,
         name: attributes.name.clone(),

@@ -1,0 +1,79 @@
+//! The only survivor of a cluster has missed the moment at which that began to take writes.
+
+use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::split_brain::{copy_volume, return_on_copy};
+use super::support::{ctl, eventually, force, pair, restart};
+use crate::client_tls::{command, finish};
+use crate::support::{put, revision};
+
+const FORCE: &str = "--force-new-cluster";
+
+/// Promotes the standby, and returns the revision of a write that its member then misses.
+async fn miss_promotion(standby: &mut Cluster) -> i64 {
+    eventually(standby, "move promote --yes", "takes the writes").await;
+    let seen = put(standby, 0, "lost", "1").await;
+    return_on_copy(standby);
+    eventually(standby, "move status", "following").await;
+    seen
+}
+
+/// A watcher that has seen the revision `seen` must be told to list again.
+async fn assert_promotion_passes(standby: &Cluster, seen: i64) {
+    eventually(standby, "move promote", "may have missed a promotion").await;
+    force(standby, Verb::Promote).await;
+    assert!(revision(standby, 0).await > seen + 1);
+    let refused = ctl(standby, &format!("watch lost --rev={}", seen + 1)).unwrap_err();
+    assert!(refused.contains("has been compacted"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_forced_standby_skips_the_revisions_of_a_promotion_that_it_has_missed() {
+    let bumped = [FORCE, "--force-new-cluster-bump-amount=3000000000"];
+    for (flags, skipped) in [(&[FORCE][..], 2_000_000_000), (&bumped, 3_000_000_000)] {
+        let (mut primary, mut standby) = pair(Options::new(1), 1).await;
+        copy_volume(&mut standby).await;
+        primary.kill_all().unwrap();
+        let seen = miss_promotion(&mut standby).await;
+        restart(&mut standby, flags).await;
+        restart(&mut standby, &[]).await;
+        let kept = moving::status(&standby, 0).await.unwrap().revision;
+        assert_eq!(kept, 6);
+        assert_promotion_passes(&standby, seen).await;
+        assert_eq!(revision(&standby, 0).await, kept + skipped);
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_standby_skips_them_too() {
+    let (mut primary, mut standby) = pair(Options::new(1), 3).await;
+    standby.terminate(2).await.unwrap();
+    primary.kill_all().unwrap();
+    eventually(&standby, "move promote --yes", "takes the writes").await;
+    let seen = put(&standby, 0, "lost", "1").await;
+    standby.kill_all().unwrap();
+    let mut recovered = Cluster::prepare(Options::new(1)).unwrap();
+    let member = recovered.founding_flags(0).unwrap().join(" ");
+    let survivor = standby.member(2).unwrap().data.display();
+    let line = format!("recover --apply --accept-missing-writes {member} {survivor}");
+    let (status, _, errors) = finish(&mut command(&line), "");
+    assert_eq!(status, 0, "{errors}");
+    recovered.start_all().unwrap();
+    assert_promotion_passes(&recovered, seen).await;
+}
+
+#[tokio::test]
+async fn a_deposed_member_is_bumped_because_the_others_may_have_reopened() {
+    let (mut primary, standby) = pair(Options::new(1), 1).await;
+    primary.terminate(0).await.unwrap();
+    eventually(&standby, "move promote --yes", "takes the writes").await;
+    primary.start_all().unwrap();
+    let deposed = moving::wait_status(&primary, "deposed", |it| it.phase() == MovePhase::Deposed);
+    deposed.await.unwrap();
+    drop(standby);
+    restart(&mut primary, &[FORCE, "--force-new-cluster-bump-amount=50"]).await;
+    force(&primary, Verb::Abort).await;
+    assert_eq!(put(&primary, 0, "new", "1").await, 57);
+}
