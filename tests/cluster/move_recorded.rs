@@ -20,7 +20,8 @@
 //! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
 //! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
-//! role since.
+//! role since. `v12-forced` is a standby at revision 2 that was forced with a bump of
+//! three billion.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -210,4 +211,17 @@ async fn a_recorded_promotion_knows_etcds_last_revision_and_users() {
     moving::wait_status(&promoted, "the difference", differs)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_recorded_survivor_owes_its_bump_to_the_promotion() {
+    let standby = start(Options::new(1), Some("v12-forced"));
+    let follows = moving::wait_phase(&standby, MovePhase::Following);
+    follows.await.unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(&standby, 0, promote).await.unwrap();
+    assert_eq!(put(&standby, 0, "k", "new").await, 3_000_000_003);
 }
