@@ -283,6 +283,15 @@ async fn objects_that_return_after_the_restore_are_reported_without_checks() {
 
 #[tokio::test]
 async fn segments_that_return_between_a_restore_and_its_start_contest_the_owner() {
+    return_segments_between_two_members(&[]).await;
+}
+
+#[tokio::test]
+async fn a_mirror_that_deletes_the_record_of_a_restore_hides_no_segments() {
+    return_segments_between_two_members(&["restored.json", "claimant.json"]).await;
+}
+
+async fn return_segments_between_two_members(deleted: &[&str]) {
     let mut site = production().await;
     site.cluster.terminate(0).await.unwrap();
     let folder = site.head().with_file_name("");
@@ -306,9 +315,35 @@ async fn segments_that_return_between_a_restore_and_its_start_contest_the_owner(
     fs::remove_dir_all(&folder).unwrap();
     fs::rename(site.path("whole"), &folder).unwrap();
     fs::write(site.path("archive/owner.json"), owner).unwrap();
+    for name in deleted {
+        fs::remove_file(site.path("archive").join(name)).unwrap();
+    }
     restore(1, printed.lines().last().unwrap().trim());
     restored.start_all().unwrap();
     site.wait_roles(&["rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_second_restore_of_one_point_gives_up_what_the_first_did_not_see() {
+    let mut site = production().await;
+    let owner = site.wait_roles(&["owner"]).await.remove(0);
+    let flags = format!("--timeline={owner} --to=2 {BUMP} --take-over");
+    let prepare = |site: &Site| {
+        let restored = site.prepare_other(&[]);
+        let member = restored.founding_flags(0).unwrap().join(" ");
+        site.run(&format!("snapshot restore archive {member} {flags}"), 0);
+        restored
+    };
+    let mut first = prepare(&site);
+    site.write(&["put who later"]).await;
+    site.cluster.kill_all().unwrap();
+    start_and_write(&mut first, "first").await;
+    wait_gauge(&first, "owner", |it| it == 1).await;
+    first.kill_all().unwrap();
+    prepare(&site);
+    let record = fs::read(site.path("archive/restored.json")).unwrap();
+    let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
+    assert_eq!(record["content"]["listing"]["ends"][&owner]["revision"], 3);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! Every call of a storage blocks, so the work runs beside the runtime.
 
+mod claim;
 mod extract;
 mod list;
 mod restore;

@@ -1,9 +1,10 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
-use quoin_archive::{Heir, Listing, Owner, Parent, RestorePoint, Timeline};
-use quoin_offline::archive::{Catalog, bequeath};
+use quoin_archive::{Heir, Owner, Parent, Timeline};
+use quoin_offline::archive::{Catalog, Target};
 use quoin_offline::{Founder, NewDirectory};
 
+use super::claim::Claim;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure, new_member};
 use crate::flags::Flags;
@@ -60,20 +61,26 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
-            warn_of_later_writes(&point, &catalog);
-            let ends = catalogs
-                .iter()
-                .map(|it| (it.id().to_owned(), it.end()))
-                .collect();
-            take_over(&source, heir, founder.member_id(), Listing { time, ends })?;
+            let claim = Claim {
+                heir,
+                member_id: founder.member_id(),
+                is_repeated: matches!(target, Target::Position(_)),
+                time,
+                catalogs: &catalogs,
+            };
+            claim.record(&source)?;
         }
         Ok((point, is_heir))
     })
     .await?;
     point.warn_of_rows();
     tell_ownership(is_heir, &url);
+    // With its index, also of 0, a `--to` tells the other members' restores that it is a copy.
+    let to = format!("{}.{}", point.position.revision, point.position.index);
     if is_json {
-        return output::write_json(&point.json());
+        let mut fields = point.json();
+        fields["to"] = to.into();
+        return output::write_json(&fields);
     }
     let bump = match flags.switch("mark-compacted")? {
         true => format!(
@@ -84,22 +91,10 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     };
     let text = format!(
         "Restored {point}.\nEvery other member needs exactly this state. Restore each with:\n  \
-         --timeline={} --to={}{bump}\n",
+         --timeline={} --to={to}{bump}\n",
         point.timeline,
-        position_text(point.position),
     );
     output::write(text.as_bytes())
-}
-
-/// They may have been copied back since the operator chose `point` for another member.
-fn warn_of_later_writes(point: &Point, catalog: &Catalog) {
-    let (restored, end) = (point.position.revision, catalog.end().revision);
-    if restored < end {
-        crate::complain(&format!(
-            "The timeline reaches revision {end}, and the new cluster gives up its writes after \
-             {restored}. To keep them, restore all members again with a later --to."
-        ));
-    }
 }
 
 /// `revision` is the new cluster's first.
@@ -196,31 +191,4 @@ fn named_heir(
          {conflict}, or another --initial-cluster-token for a copy"
     );
     Err(Failure::new(STATUS_ERROR, text))
-}
-
-/// Names the restored cluster as the next owner. Blocks.
-fn take_over(source: &Source, heir: Heir, member_id: u64, listing: Listing) -> Result<(), Failure> {
-    let storage = source.storage()?;
-    let claim = || {
-        let owner = Owner::read(&*storage)?.unwrap_or_default();
-        // The operator has chosen the state for the first member, and the others only repeat it.
-        // A copy of the archive that ends between them erases the heir. After a contest, the
-        // operator chooses anew.
-        let is_further_member = owner.heir.map_or(owner.contested_by.is_none(), |it| {
-            it.cluster_id == heir.cluster_id
-        }) && RestorePoint::read(&*storage, &heir.parent)?.is_some()
-            && heir.has_other_claimant(&*storage, member_id)?;
-        if !is_further_member {
-            let (parent, listing) = (heir.parent.clone(), Some(listing));
-            RestorePoint { parent, listing }.write(&*storage)?;
-        }
-        heir.write_claimant(&*storage, member_id)?;
-        bequeath(&storage, heir)
-    };
-    claim().map_err(|error| Failure {
-        diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
-            take-over`"
-            .to_owned(),
-        ..failure(&error)
-    })
 }
