@@ -1,7 +1,7 @@
 //! Why a move does not advance, and why a client's call is not served.
 
 use quoin_proto::reason::Reason;
-use quoin_state::proposal::{ProposalError, ReadError};
+use quoin_state::proposal::{ApplyError, ProposalError, ReadError};
 use quoin_store::{etcd_file::ImportError, mvcc};
 use tonic::Status;
 
@@ -271,6 +271,14 @@ impl Error {
     /// Whether a dial that failed like this leaves open if the member still runs.
     pub(crate) fn is_inconclusive(&self) -> bool {
         matches!(self, Self::Silent { .. } | Self::Call { .. })
+    }
+
+    /// Whether the log has voided a step, because a later session or phase had begun.
+    pub(crate) fn is_void(&self) -> bool {
+        matches!(
+            self,
+            Self::Proposal(ProposalError::Apply(ApplyError::Superseded))
+        )
     }
 
     pub(crate) fn is_compacted(&self) -> bool {

@@ -7,6 +7,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving, wait};
 
 use super::support::{assert_same, ctl, eventually, force, grant, pair, refusal};
+use crate::client_tls::{command, finish};
 use crate::support::{Watch, get, key, put, put_once, revision};
 
 #[tokio::test]
@@ -220,4 +221,26 @@ async fn a_standby_that_catches_up_has_a_revocation_before_the_keys_after_it() {
     eventually(&standby, &read_as("root:secret"), "private").await;
     let refusal = ctl(&standby, &read_as("reader:word")).unwrap_err();
     assert!(refusal.contains("permission denied"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_switchover_starts_over_if_the_session_ends_before_the_fence() {
+    let (mut source, mut standby) = pair(Options::new(1), 1).await;
+    standby.terminate(0).await.unwrap();
+    let armed = [(
+        "QUOIN_FAILPOINTS",
+        "move-before-intent=1*sleep(3000)".into(),
+    )];
+    standby.start_member_with(0, &armed).unwrap();
+    eventually(&standby, "move status", "seen current").await;
+    let line = format!("--endpoints={} move cut --yes", standby.url(0));
+    let cut = std::thread::spawn(move || finish(&mut command(&line), ""));
+    let process = standby.process(0).unwrap();
+    let reached = process.wait_output("failpoint move-before-intent: ", moving::DEADLINE);
+    reached.await.unwrap();
+    source.kill_all().unwrap();
+    source.start_all().unwrap();
+    let (status, output, errors) = cut.join().unwrap();
+    assert_eq!(status, 0, "{output}{errors}");
+    assert!(standby.logs()[0].1.contains("repeating the checks"));
 }

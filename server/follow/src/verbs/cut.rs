@@ -29,8 +29,34 @@ const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Enough for a volume that is a dozen switchovers old.
 const ATTEMPTS_MAX: u32 = 16;
 
+/// Sessions that a preflight check may need.
+const SESSIONS_MAX: u32 = 3;
+
 impl Verb {
-    pub(super) async fn rehearse_cut(&mut self) -> Result<()> {
+    /// The leader begins a new session when it leaves a slow member of the source, which voids the
+    /// steps of the old one. Before the fence nothing has changed, so the verb starts over.
+    pub(super) async fn rehearse_and_cut(&mut self) -> Result<()> {
+        let (before, epoch) = (self.response.clone(), self.local.mark().epoch);
+        let mut sessions_count = 1;
+        loop {
+            let mut ended = self.rehearse_cut().await;
+            if ended.is_ok() && self.request.verb() == move_request::Verb::Cut && self.may_go_on() {
+                ended = self.cut().await;
+            }
+            let mark = self.local.mark();
+            let is_untouched = mark.epoch == epoch && !mark.is_halted;
+            match ended {
+                Err(error) if error.is_void() && is_untouched && sessions_count < SESSIONS_MAX => {
+                    tracing::info!("the leader has begun a new session; repeating the checks");
+                    self.response.clone_from(&before);
+                    sessions_count += 1;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    async fn rehearse_cut(&mut self) -> Result<()> {
         let following = self.following().await?;
         let Following {
             session, source, ..
@@ -148,7 +174,7 @@ impl Verb {
         members.iter().any(|it| it.client_urls.contains(url))
     }
 
-    pub(super) async fn cut(&mut self) -> Result<()> {
+    async fn cut(&mut self) -> Result<()> {
         // A standby on an old volume reuses epochs, so its source takes the request for a late
         // one, and stays open. Each attempt raises the epoch.
         for _ in 1..ATTEMPTS_MAX {
@@ -186,12 +212,14 @@ impl Verb {
         })
         .await;
         let (began, _ends) = (Instant::now(), session.ended.drop_guard_ref());
+        let epoch = session.mark().epoch;
         let opened = self.fence_and_open(&following, polls.as_deref_mut()).await;
         self.set_pause(began.elapsed());
         if let Err(error) = opened {
             self.conclude(session).await?;
             if session.mark().follows() {
-                if matches!(error, Error::Ignored) {
+                let has_begun = !error.is_void() || session.mark().epoch != epoch;
+                if matches!(error, Error::Ignored) || !has_begun {
                     return Err(error);
                 }
                 self.note(

@@ -130,13 +130,7 @@ impl Verb {
         let refusal = match (verb, self.local.phase()) {
             (_, MovePhase::None) => "this cluster follows no other",
             (Rehearse | Cut, Following) if mark.is_halted => "this cluster has stopped following",
-            (Rehearse | Cut, Following) => {
-                self.rehearse_cut().await?;
-                return match verb == Cut && self.may_go_on() {
-                    true => self.cut().await,
-                    false => Ok(()),
-                };
-            }
+            (Rehearse | Cut, Following) => return self.rehearse_and_cut().await,
             (Rehearse | Back, Open) if mark.has_way_back() => {
                 return self.back(verb == Rehearse).await;
             }
