@@ -2,6 +2,7 @@
 
 mod backlog;
 mod bandwidth;
+mod bypass;
 mod guard;
 pub(crate) mod last_shared;
 mod leases;

@@ -4,15 +4,15 @@
 //! leader of etcd gives such a lease its TTL again.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
-use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use quoin_proto::etcdserverpb::MoveLeaderRequest;
+use quoin_proto::etcdserverpb::{LeaseTimeToLiveResponse, MoveLeaderRequest};
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::bypass::Bypass;
 use crate::error::{Error, Result, within};
 use crate::member::Concern;
 use crate::session::Session;
@@ -24,6 +24,8 @@ const STEP_COUNT: usize = 512;
 pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection gives up on a call after a second more.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(4);
 
 const FEWER_LEASES: &str = "a rollback needs fewer or longer leases, a faster link, or a stop and \
     `quoinctl export --to-etcd`";
@@ -38,32 +40,13 @@ pub(super) struct Renewals {
     leases: Mutex<BTreeMap<i64, Lease>>,
     /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
     expired: Mutex<Option<i64>>,
-    bypass: Mutex<Bypass>,
+    bypass: Bypass,
     /// The last pass has left a lease with less than a third of its TTL.
     is_overdue: AtomicBool,
-    /// Of the last renewal that etcd has answered.
+    /// Of the last call that etcd has answered, or longer after calls that it has not.
     round_trip: Mutex<Duration>,
     /// The passes of renewals that have begun, and that have ended.
     passes_counts: [AtomicU64; 2],
-}
-
-/// On the replay's connection, renewals would queue behind a whole batch when the bandwidth drops.
-#[derive(Debug, Default)]
-struct Bypass {
-    replayed: Weak<Connection>,
-    /// To the same endpoint; `None` if that dial has failed.
-    own: Option<Arc<Connection>>,
-}
-
-impl Bypass {
-    /// A revival gives up the connection to etcd's former leader, which the replay must leave too.
-    fn share_failure(&self) {
-        if self.own.as_ref().is_some_and(|it| it.is_broken())
-            && let Some(replayed) = self.replayed.upgrade()
-        {
-            replayed.give_up();
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -167,24 +150,9 @@ impl Renewals {
 
     /// Opens a connection for renewals beside `replayed`, if there is none and the member answers.
     pub(super) async fn open_bypass(&self, link: &Link, replayed: &Arc<Connection>) {
-        let is_tried = |it: &Bypass| it.replayed.ptr_eq(&Arc::downgrade(replayed));
-        if self.leases.lock().is_empty() || is_tried(&self.bypass.lock()) {
-            return;
+        if !self.leases.lock().is_empty() {
+            self.bypass.open(link, replayed).await;
         }
-        let own = link.connect_beside(replayed).await.ok().map(Arc::new);
-        let replayed = Arc::downgrade(replayed);
-        *self.bypass.lock() = Bypass { replayed, own };
-    }
-
-    /// The bypass ends with the replay's connection, so that both leave a failed member.
-    async fn connection(&self, session: &Session) -> Result<Arc<Connection>> {
-        self.bypass.lock().share_failure();
-        let shared = session.link()?.shared().await?;
-        let mut bypass = self.bypass.lock();
-        if !bypass.replayed.ptr_eq(&Arc::downgrade(&shared)) {
-            bypass.own = None;
-        }
-        Ok(bypass.own.clone().unwrap_or(shared))
     }
 
     /// Reports leases that were left too long.
@@ -227,27 +195,24 @@ impl Renewals {
         // the shared connection whether the member has failed.
         let is_first_timeout = had_answers && self.expired.lock().is_some();
         if renewed.is_err() && !is_first_timeout {
-            std::mem::take(&mut *self.bypass.lock()).share_failure();
+            self.bypass.close();
         }
         renewed
     }
 
     async fn renew_each(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
-        let etcd = &self.connection(session).await?;
+        let etcd = &self.bypass.connection(session.link()?).await?;
         let expired = *self.expired.lock();
         if let Some(id) = expired {
             // The other leases can wait, because a revival restarts them all.
-            let limit = ANSWER_TIMEOUT / 2 + *self.round_trip.lock();
-            revive(session, etcd, id, limit).await?;
+            if self.has_run_out(etcd.time_to_live(id)).await? {
+                revive(session, etcd).await?;
+            }
             *self.expired.lock() = None;
         }
-        let answers = stream::iter(ids).map(|id| async move {
-            (
-                id,
-                Instant::now(),
-                timeout(ANSWER_TIMEOUT, etcd.renew(id)).await,
-            )
-        });
+        let limit = ANSWER_TIMEOUT.max(self.time_limit());
+        let renew = |id| async move { (id, Instant::now(), timeout(limit, etcd.renew(id)).await) };
+        let answers = stream::iter(ids).map(renew);
         let mut answers = answers.buffer_unordered(RENEWALS_IN_FLIGHT);
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
@@ -268,6 +233,23 @@ impl Renewals {
             }
         }
         Ok(())
+    }
+
+    fn time_limit(&self) -> Duration {
+        ANSWER_TIMEOUT / 2 + ROUND_TRIP_MAX.min(*self.round_trip.lock())
+    }
+
+    /// Waits for etcd's answer about a lease whose renewal it has not answered.
+    async fn has_run_out(
+        &self,
+        asked: impl Future<Output = Result<Option<LeaseTimeToLiveResponse>>>,
+    ) -> Result<bool> {
+        // The renewal may as well have met a frozen member, and then the other leases cannot wait.
+        let began = Instant::now();
+        let answer = within(self.time_limit(), "a lease's TTL", asked).await;
+        // The link may also have become slower, so each timeout raises the next limit.
+        *self.round_trip.lock() = began.elapsed();
+        Ok(answer??.is_some_and(|lease| lease.ttl <= 0))
     }
 }
 
@@ -293,13 +275,8 @@ pub(crate) async fn renew_before_fence(session: &Session) -> Result<()> {
     renewals.renew_all(session).await
 }
 
-/// Moves etcd's leadership if the lease has run out.
-async fn revive(session: &Session, etcd: &Connection, id: i64, limit: Duration) -> Result<()> {
-    // The renewal may as well have met a frozen member, and then the other leases cannot wait.
-    let asked = within(limit, "a lease's TTL", etcd.time_to_live(id));
-    if asked.await??.is_none_or(|lease| lease.ttl > 0) {
-        return Ok(());
-    }
+/// Moves etcd's leadership, which gives every lease its whole TTL.
+async fn revive(session: &Session, etcd: &Connection) -> Result<()> {
     let leader = session.link()?.connect(Prefer::Leader).await?;
     let mut others = leader.voters().await?;
     others.retain(|member| member.id != leader.member_id);
@@ -332,6 +309,22 @@ mod tests {
         renewals.insert(0, 90, ago(70));
         assert_eq!(renewals.due()[..2], [0, 1]);
         assert!(renewals.overload().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_limit_follows_a_round_trip_that_jumps() {
+        let renewals = Renewals::default();
+        let answer = |millis| async move {
+            sleep(Duration::from_millis(millis)).await;
+            Ok(Some(LeaseTimeToLiveResponse::default()))
+        };
+        for _ in 0..2 {
+            assert!(renewals.has_run_out(answer(2500)).await.is_err());
+        }
+        assert!(renewals.has_run_out(answer(2500)).await.unwrap());
+        assert_eq!(renewals.time_limit(), Duration::from_millis(3500));
+        assert!(renewals.has_run_out(answer(0)).await.unwrap());
+        assert_eq!(renewals.time_limit(), Duration::from_secs(1));
     }
 
     #[test]
