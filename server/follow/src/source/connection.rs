@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use prost::Message;
 use quoin_base::config::FollowLogin;
 use quoin_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
@@ -14,8 +14,8 @@ use quoin_state::moving::SourceId;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::calls::path;
 use super::wire::{Call, Replies, Wire, WireError};
+use super::{calls::path, congestion::Congestion};
 use crate::error::{Error, Result};
 
 /// Below the 7 s after which a member gives a client's call up.
@@ -59,6 +59,7 @@ pub(crate) struct Connection {
     wire: Box<dyn Wire>,
     account: Arc<Account>,
     opened: Instant,
+    congestion: Congestion,
     is_broken: AtomicBool,
     /// Why the source has refused the user that this connection's certificate names.
     denial: OnceLock<String>,
@@ -113,6 +114,7 @@ impl Connection {
             wire,
             account,
             opened: Instant::now(),
+            congestion: Congestion::default(),
             is_broken: false.into(),
             denial: OnceLock::new(),
         }
@@ -178,6 +180,8 @@ impl Connection {
     ) -> Result<Replies> {
         let opened = self.open(path, request.encode_to_vec().into());
         let (first, rest) = self.timed(limit, opened.boxed()).await?;
+        let congestion = self.congestion.clone();
+        let rest = rest.inspect_ok(move |message| congestion.note_message(message.len()));
         Ok(stream::iter([Ok(first)]).chain(rest).boxed())
     }
 
@@ -212,8 +216,9 @@ impl Connection {
     }
 
     async fn timed<T>(&self, limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
-        let late = |_| self.failed(Status::unavailable(format!("no answer within {limit:?}")));
-        tokio::time::timeout(limit, call).await.map_err(late)?
+        let late = || self.failed(Status::unavailable(format!("no answer within {limit:?}")));
+        let answer = self.congestion.wait(limit, std::pin::pin!(call)).await;
+        answer.ok_or_else(late)?
     }
 
     async fn open(&self, path: &'static str, message: Bytes) -> Result<(Bytes, Replies)> {

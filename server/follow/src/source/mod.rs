@@ -1,6 +1,7 @@
 //! The other cluster, as a root client of its public API sees it.
 
 mod calls;
+mod congestion;
 mod connection;
 mod link;
 mod wire;
