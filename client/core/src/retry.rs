@@ -467,8 +467,9 @@ pub(crate) fn within<T>(
 
 /// How long a call without a limit is repeated.
 const FAILING_TIME_MAX: Duration = Duration::from_secs(8 * 60);
-/// How long a write without a limit waits for a leader, as the member itself would.
-const LEADER_WAIT: Duration = Duration::from_secs(7);
+/// How long a write without a limit waits for a leader, as the member itself would. So does a
+/// watcher that resumes during an election.
+pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(7);
 /// A member that leaves a call unanswered for this long, until its limit, has failed it. A shorter
 /// limit says more about the caller.
 const LATE_MIN: Duration = Duration::from_secs(1);

@@ -58,6 +58,8 @@ pub(super) struct State {
     pub(super) replies_withheld_count: usize,
     /// The next call is refused with this.
     pub(super) refusal: Option<Status>,
+    /// Every call is refused for want of a leader.
+    pub(super) is_electing: bool,
     /// Renewals that succeed before the lease is gone.
     pub(super) renewals_left_count: usize,
     /// Time to live of leases; 0 stands for 1.
@@ -166,6 +168,9 @@ impl Cluster {
                 return Err(Status::unauthenticated("etcdserver: invalid auth token"));
             }
             _ => {}
+        }
+        if state.is_electing {
+            return Err(Status::unavailable("etcdserver: no leader"));
         }
         if state.is_standby && state.refusal.is_none() {
             return Err(Status::failed_precondition(

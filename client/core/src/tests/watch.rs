@@ -202,6 +202,28 @@ async fn a_watcher_that_requires_a_leader_looks_for_one_before_it_ends() {
 }
 
 #[tokio::test]
+async fn a_watcher_that_requires_a_leader_outlasts_an_election_but_not_its_loss() {
+    let (cluster, members, client) = members(2).await;
+    let mut config = client.config().clone();
+    config.require_leader = true;
+    let client = Client::new(config).unwrap();
+    let mut watcher = client.watch("k").await.unwrap();
+    let begin_election = || {
+        cluster.state.lock().unwrap().is_electing = true;
+        members.iter().for_each(Member::break_connections);
+    };
+    begin_election();
+    // This waits behind the first attempt to resume.
+    assert!(client.watch("new").await.is_err());
+    cluster.state.lock().unwrap().is_electing = false;
+    let revision = cluster.put("k", "v");
+    assert_eq!(revisions(&mut watcher, 1).await, [revision]);
+    begin_election();
+    let error = watcher.next().await.unwrap().unwrap_err();
+    assert_eq!(error.server_kind(), Some(ServerErrorKind::NoLeader));
+}
+
+#[tokio::test]
 async fn progress_is_reported_when_asked_for() {
     let (cluster, _members, client) = members(1).await;
     let mut watcher = client.watch("k").await.unwrap();

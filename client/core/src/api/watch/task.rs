@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchResponse};
@@ -20,6 +20,7 @@ use super::resume::{Resume, Step};
 use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
 use crate::error::{Error, ServerErrorKind};
+use crate::retry::LEADER_WAIT;
 use crate::{Client, Get};
 
 /// Owned by the spawned future.
@@ -37,6 +38,8 @@ pub(crate) struct Task {
     renewals_count: usize,
     /// Streams that were lost since one last delivered something.
     failures_count: u32,
+    /// Until when a watcher that requires a leader waits for one; `None` while a stream runs.
+    leader_due: Option<Instant>,
     /// Covers everything that was handed out.
     mark: Option<Mark>,
     /// Whether the watch goes on at another cluster.
@@ -53,7 +56,7 @@ enum Ended {
     Lost(Error),
     /// A private one may go on.
     Evicted,
-    /// The watch goes on with another start revision.
+    /// The watch goes on with another start revision, or after an election.
     Reopened,
     /// The watch is over.
     Failed(Error),
@@ -89,6 +92,7 @@ impl Task {
             created: Some(created),
             renewals_count: 0,
             failures_count: 0,
+            leader_due: Some(Instant::now()),
             mark: None,
             may_cross,
             sample: None,
@@ -108,6 +112,8 @@ impl Task {
             match ended {
                 Ended::Lost(error) if error.server_kind() == Some(ServerErrorKind::NoLeader) => {
                     tracing::warn!("the member of a watch has no leader, resuming at another");
+                    // A member ends a stream only after three election timeouts without a leader.
+                    self.leader_due.get_or_insert_with(Instant::now);
                 }
                 Ended::Lost(error) => tracing::debug!(%error, "watch stream lost, resuming"),
                 Ended::Evicted => tracing::debug!("watch moves to a private stream"),
@@ -140,7 +146,13 @@ impl Task {
                 if core.config.require_leader
                     && error.server_kind() == Some(ServerErrorKind::NoLeader) =>
             {
-                return Ended::Failed(error);
+                // A stream that a restart has ended would have outlasted the election.
+                let now = Instant::now();
+                if now >= *self.leader_due.get_or_insert(now + LEADER_WAIT) {
+                    return Ended::Failed(error);
+                }
+                sleep(RETRY_PAUSE).await;
+                return Ended::Reopened;
             }
             Err(error) => {
                 let ended = self.classify(error);
@@ -219,7 +231,7 @@ impl Task {
             return Some(ended);
         }
         if response.created && !response.canceled {
-            self.renewals_count = 0;
+            (self.renewals_count, self.leader_due) = (0, None);
             if self.is_asked {
                 from.request_progress();
             }
