@@ -18,6 +18,8 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Pause between two looks: short against anything awaited, long against the
 /// cost of a look.
 const INTERVAL: Duration = Duration::from_millis(20);
+/// The same after a costly look.
+const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
 /// Asks `condition` until it yields `Ok`.
 ///
@@ -43,7 +45,9 @@ pub async fn until<T, E: Display>(
                 seen,
             });
         }
-        tokio::time::sleep(INTERVAL).await;
+        // A look that runs a command takes a core, which the members and the other tests need.
+        let cost = started.elapsed().saturating_sub(deadline - left);
+        tokio::time::sleep((2 * cost).clamp(INTERVAL, INTERVAL_MAX)).await;
     }
 }
 
