@@ -44,8 +44,8 @@ impl Claim<'_> {
 
     /// `None` if the recorded listing stands. Warns of the writes that the restore leaves out.
     fn new_listing(&self, storage: &dyn Storage) -> Result<Option<Listing>, Error> {
-        let (parent, time) = (&self.heir.parent, self.time);
-        let is_recorded = RestorePoint::read(storage, parent)?.is_some();
+        let (heir, time) = (&self.heir, self.time);
+        let (parent, owner) = (&heir.parent, Owner::read(storage)?.unwrap_or_default());
         let restored = self.catalogs.iter().find(|it| it.id() == parent.timeline);
         let end = restored.map_or(parent.revision, |it| it.end().revision);
         if parent.revision < end {
@@ -55,39 +55,49 @@ impl Claim<'_> {
                 parent.revision
             ));
         }
-        if self.is_repeated && !is_recorded {
-            // A mirror of the archive that ends between two members' restores deletes the record.
-            if parent.revision < end || restored.is_none_or(|it| it.role != Role::Owner) {
-                crate::complain(
-                    "Warning: the archive has later writes, and no record of the restore that \
-                     printed this --to, so they may have arrived since. The new cluster reports \
-                     them until you confirm it with `quoinctl archive take-over`.",
-                );
-            }
-            let ends = [(parent.timeline.clone(), parent.position())].into();
-            return Ok(Some(Listing { time, ends }));
-        }
-        if is_recorded && self.is_further_member(storage)? {
+        if let Some(record) = RestorePoint::read(storage, parent)?
+            && self.is_of_this_cluster(&record, &owner, storage)?
+        {
             return Ok(None);
         }
-        let ends = self.catalogs.iter().map(|it| (it.id().into(), it.end()));
-        let ends = ends.collect();
+        if !self.is_repeated {
+            let ends = self.catalogs.iter().map(|it| (it.id().into(), it.end()));
+            let ends = ends.collect();
+            return Ok(Some(Listing { time, ends }));
+        }
+        if parent.revision < end || restored.is_none_or(|it| it.role != Role::Owner) {
+            crate::complain(
+                "Warning: the archive has later writes, which may have been copied back since a \
+                 restore printed this --to. Unless the new cluster owns the archive already, it \
+                 reports them until you confirm it with `quoinctl archive take-over`.",
+            );
+        }
+        let ends = [(parent.timeline.clone(), parent.position())].into();
         Ok(Some(Listing { time, ends }))
     }
 
-    /// Whether the last claim was that of another member of this cluster.
-    fn is_further_member(&self, storage: &dyn Storage) -> Result<bool, Error> {
-        let (heir, owner) = (&self.heir, Owner::read(storage)?.unwrap_or_default());
-        let is_earlier_restore = |it: &Catalog| {
-            it.role == Role::Owner
-                && it.parent.as_ref() == Some(&heir.parent)
+    /// Whether `record` is of the restore that chose the point for this cluster. A mirror of the
+    /// archive erases the heir, and may bring the record of an earlier restore of that point.
+    fn is_of_this_cluster(
+        &self,
+        record: &RestorePoint,
+        owner: &Owner,
+        storage: &dyn Storage,
+    ) -> Result<bool, Error> {
+        let heir = &self.heir;
+        let named = owner.heir.as_ref();
+        let is_named = named.map(|it| it.cluster_id == heir.cluster_id);
+        if self.is_repeated {
+            return Ok(is_named == Some(true));
+        }
+        let listed_at = record.listing.as_ref().map(|it| it.time);
+        let has_made_another = |it: &Catalog| {
+            it.parent.as_ref() == Some(&heir.parent)
+                && listed_at < Some(it.timeline.began())
                 && (it.head.as_ref()).is_some_and(|head| head.cluster_id != heir.cluster_id)
         };
-        let is_same_cluster = match owner.heir {
-            Some(named) => named.cluster_id == heir.cluster_id,
-            // A copy of the archive erases the heir. After a contest, the operator chooses anew.
-            None => owner.contested_by.is_none() && !self.catalogs.iter().any(is_earlier_restore),
-        };
-        Ok(is_same_cluster && heir.has_other_claimant(storage, self.member_id)?)
+        // The operator chooses anew after a contest, or once the record has served another cluster.
+        let is_open = owner.contested_by.is_none() && !self.catalogs.iter().any(has_made_another);
+        Ok(is_named.unwrap_or(is_open) && heir.has_other_claimant(storage, self.member_id)?)
     }
 }

@@ -99,8 +99,10 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
 
 /// `revision` is the new cluster's first.
 fn warn_of_reused_revisions(revision: i64, point: &Point, catalogs: &[Catalog]) {
-    let last = highest_revision(catalogs);
-    if revision <= last {
+    // A watch resumes one after the revision that its client has seen, and a compaction at exactly
+    // that revision does not cancel it.
+    let (last, resumed) = (highest_revision(catalogs), revision - 1);
+    if resumed <= last {
         crate::complain(&format!(
             "Warning: the new cluster starts at revision {revision}, and the archive's \
              timelines reach {last}. If clients cache what they read, restore all members with \
@@ -108,7 +110,7 @@ fn warn_of_reused_revisions(revision: i64, point: &Point, catalogs: &[Catalog]) 
              member joins has come that far.",
             point.bump(catalogs)
         ));
-    } else if revision <= highest_possible_revision(catalogs) {
+    } else if resumed <= highest_possible_revision(catalogs) {
         crate::complain(&format!(
             "Warning: the new cluster starts at revision {revision}, which a promoted standby \
              may have used. If one was promoted, watchers will skip writes, unless you \

@@ -392,7 +392,8 @@ impl Findings {
                 Some(0.0) => {
                     "this cluster does not own the archive; find its timeline with 'quoinctl \
                      archive list URL', and run 'quoinctl archive take-over URL --timeline=ID' if \
-                     it replaces the owner. Otherwise run 'quoinctl archive verify URL'"
+                     it replaces the owner. A rival there may have writes that this cluster lacks. \
+                     Otherwise run 'quoinctl archive verify URL'"
                 }
                 _ => "read each member's log, and run 'quoinctl archive verify URL'",
             };
@@ -420,7 +421,7 @@ impl Findings {
             self.add(
                 "backup-unchecked",
                 "no recent check has read the archive back",
-                &format!("compare the leader's clock with this host's, {next}"),
+                &format!("if this lasts, compare the leader's clock with this host's, {next}"),
             );
         }
     }

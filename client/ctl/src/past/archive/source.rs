@@ -197,7 +197,8 @@ impl Source {
                 reachable: Some(revision),
                 ..
             } => format!(
-                "Next: ask for that revision, as in --to={revision} --timeline={}; {list}",
+                "Next: if the archive is still being copied, wait for that. Otherwise ask for that \
+                 revision, as in --to={revision} --timeline={}; {list}",
                 catalog.id()
             ),
             ArchiveError::Unreachable { .. } => {
