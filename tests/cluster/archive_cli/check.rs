@@ -70,6 +70,23 @@ async fn verify_passes_again_once_a_base_has_replaced_a_lost_segment() {
 }
 
 #[tokio::test]
+async fn an_idle_cluster_replaces_a_base_that_went_to_a_bare_mount_point() {
+    let mut site = Site::start(Options::new(1).encrypted()).await;
+    site.write(&["put a 2"]).await;
+    fs::rename(site.path("archive"), site.path("share")).unwrap();
+    site.wait_logged("the archive has a gap, which a new base closes")
+        .await;
+    site.wait_object("owner.json").await;
+    site.cluster.process(0).unwrap().pause().unwrap();
+    fs::rename(site.path("archive"), site.path("bare")).unwrap();
+    fs::rename(site.path("share"), site.path("archive")).unwrap();
+    site.cluster.process(0).unwrap().resume().unwrap();
+    wait_gauge(&site.cluster, "bases_total", |it| it > 2).await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    assert_eq!(site.restorable(), 2);
+}
+
+#[tokio::test]
 async fn a_rejected_key_file_seals_nothing_and_turns_the_check_red() {
     let site = Site::start(Options::new(1).encrypted()).await;
     let right = site.present_key();
@@ -321,6 +338,34 @@ async fn return_segments_between_two_members(deleted: &[&str]) {
     restore(1, printed.lines().last().unwrap().trim());
     restored.start_all().unwrap();
     site.wait_roles(&["rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_timeline_that_returns_between_two_members_restores_contests_the_owner() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    crate::wrong_data::copy(&site.path("archive"), &site.path("early"));
+    // This restore leaves its own record of the same point.
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put who later"]).await;
+    site.wait_roles(&["former owner", "owner"]).await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::rename(site.path("early"), site.path("archive")).unwrap();
+
+    let mut restored = Cluster::prepare(Options::new(2).flags(&site.flags)).unwrap();
+    let restore = |member, flags: &str| {
+        let member = restored.founding_flags(member).unwrap().join(" ");
+        let line = format!("snapshot restore archive {member} {flags} --take-over");
+        site.run(&line, 0)
+    };
+    let (printed, _) = restore(0, BUMP);
+    fs::remove_dir_all(site.path("archive")).unwrap();
+    fs::rename(site.path("whole"), site.path("archive")).unwrap();
+    let (_, warned) = restore(1, printed.lines().last().unwrap().trim());
+    assert!(warned.contains("may have been copied back"), "{warned}");
+    restored.start_all().unwrap();
+    site.wait_roles(&["former owner", "rival", "rival"]).await;
 }
 
 #[tokio::test]
