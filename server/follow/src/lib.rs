@@ -49,6 +49,6 @@ pub use error::{Error, Refusal};
 pub use forward::Forwarder;
 pub use mover::Mover;
 pub use source::{
-    CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Source, Wire,
-    WireError,
+    CLIENT_VERSION, Call, Congestion, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies,
+    Source, Wire, WireError,
 };

@@ -12,12 +12,12 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HOST};
 use http_body_util::{BodyExt, Empty, Limited};
 use quoin_base::config::{FollowConfig, Url};
 use quoin_follow::{
-    CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError,
+    CLIENT_VERSION, Call, Congestion, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError,
 };
 use quoin_tls::{Connector, Credentials, Identity, LoadError, Settings};
 use tokio_util::task::AbortOnDropHandle;
-use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::{body::Body, metadata::AsciiMetadataValue};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
@@ -40,6 +40,9 @@ pub(crate) struct SourceDialer {
 
 #[derive(Debug)]
 struct Connection(Channel);
+
+/// Reports the bytes of one call's replies.
+struct Counted(Channel, Option<Congestion>);
 
 /// Fails tonic's attempts to reconnect.
 struct ConnectOnce(Option<GrpcConnector>, Option<SocketAddr>);
@@ -186,8 +189,9 @@ impl Wire for Connection {
         if let Some(token) = call.token.and_then(|token| token.parse().ok()) {
             metadata.insert("token", token);
         }
+        let counted = Counted(self.0.clone(), call.congestion);
         let mut grpc =
-            tonic::client::Grpc::new(self.0.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            tonic::client::Grpc::new(counted).max_decoding_message_size(MESSAGE_BYTES_MAX);
         Box::pin(async move {
             grpc.ready().await.map_err(|_| WireError::Closed)?;
             let path = http::uri::PathAndQuery::from_static(call.path);
@@ -199,6 +203,29 @@ impl Wire for Connection {
                 Err(status) => Err(WireError::Status(status)),
             }
         })
+    }
+}
+
+impl Service<http::Request<Body>> for Counted {
+    type Response = http::Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let response = self.0.call(request);
+        let Some(congestion) = self.1.clone() else {
+            return response.boxed();
+        };
+        let count = move |frame: http_body::Frame<Bytes>| {
+            congestion.note_received(frame.data_ref().map_or(0, Bytes::len));
+            frame
+        };
+        let counted = |body: Body| Body::new(body.map_frame(count));
+        Box::pin(async { Ok(response.await?.map(counted)) })
     }
 }
 

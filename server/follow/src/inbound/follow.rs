@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::lease_order::LeaseOrder;
 use super::polls::{Polls, lift_abandoned_fences};
 use super::{ancestry, batches::commit_changes, restored_etcd, seed};
-use crate::error::{Error, Result, within};
+use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
@@ -195,12 +195,8 @@ async fn catch_up(
         // revision's deletions before etcd 3.5.16.
         let mut backlog = Spool::open(source, Some(own - 1), settings.spool_bytes).await?;
         while session.revision() < spool.opened_at {
-            let changes = within(
-                STALL_MAX,
-                "the source's changes",
-                backlog.next(settings.batch_bytes),
-            )
-            .await??;
+            let next = backlog.next(settings.batch_bytes);
+            let changes = source.receive(STALL_MAX, next).await??;
             check_overlap(session, own, &changes)?;
             commit_changes(session, changes).await?;
         }
@@ -246,7 +242,11 @@ impl Following {
             intake.take_if(|_| spool.is_empty());
             let is_due = session.figures.borrow().source_revision > session.revision()
                 || !self.source.is_etcd();
-            match within(STALL_MAX, "the source's changes", spool.next(batch_bytes)).await {
+            match self
+                .source
+                .receive(STALL_MAX, spool.next(batch_bytes))
+                .await
+            {
                 Ok(changes) => {
                     let mut changes = changes?;
                     if intake.is_none() {

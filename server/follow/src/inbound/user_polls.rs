@@ -1,6 +1,6 @@
 //! Keeps the copy of etcd's users and roles current. Members refuse calls once it is too old.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, sync::Arc};
 
 use quoin_base::error_chain::error_chain;
 use quoin_store::backend::Table;
@@ -52,7 +52,7 @@ impl Following {
             return Ok(());
         }
         // The polls go on during the download, or members would refuse their clients.
-        let snapshot = Snapshot::download(session, &self.source).await?;
+        let snapshot = self.download_users().await?;
         Snapshot::reset_backoff(session);
         let _alone = self.users_turn.lock().await;
         // At another auth revision, a poll takes a snapshot of its own.
@@ -66,12 +66,22 @@ impl Following {
         Ok(())
     }
 
+    /// On the session's connection, the changes and the polls would wait behind the snapshot, and
+    /// members would refuse their clients' writes and renewals meanwhile.
+    async fn download_users(&self) -> Result<Arc<Snapshot>> {
+        let (session, shared) = (&self.session, &*self.source);
+        let own = session.link()?.connect_beside(shared).await.ok();
+        // Each member of etcd 3.4 has its own hashes of the passwords.
+        let own = own.filter(|it| it.member_id == shared.member_id);
+        Snapshot::download(session, own.as_ref().unwrap_or(shared)).await
+    }
+
     pub(crate) async fn sync_users(&self) -> Result<()> {
         let (session, etcd) = (&self.session, &self.source);
         let _alone = self.users_turn.lock().await;
         if !session.has_users_of(etcd).await? {
             // Only a snapshot has the password hashes.
-            let snapshot = Snapshot::download(session, etcd).await?;
+            let snapshot = self.download_users().await?;
             let changes = snapshot.differences(session, &AUTH_TABLES);
             // A snapshot with changes ends the backoff even if etcd is ahead again, so that
             // frequent changes of users do not delay a revocation.

@@ -1,48 +1,50 @@
-//! Tells a call that waits behind a stream's data from a call to a silent member.
+//! Tells a wait behind a stream's data from a wait for a silent member.
 //!
 //! A buffering proxy on a slow link takes a stream's whole flow-control window at once. Every later
-//! reply on that connection waits behind it. If those calls timed out, they would end the session,
-//! and the next session would ask for the same data again.
+//! reply on that connection waits behind it, and one message can take a minute. If those waits
+//! timed out, they would end the session, and the next session would ask for the same data again.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
-/// A stream's heartbeats are shorter, and the messages of a snapshot have twice this.
-const BULK_BYTES_MIN: usize = 16 << 10;
-/// Data that arrives this soon after a call may have left a member that has stopped since.
+/// More than the heartbeats of a stream bring within any limit.
+const BULK_BYTES_MIN: u64 = 32 << 10;
+/// Data that arrives this early in a wait may have left a member that has stopped since.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(1);
-/// A feed's message of 512 KiB takes this long at 0.3 Mbit/s.
-const GAP_MAX: Duration = Duration::from_secs(15);
-/// A stream's window of 8 MiB takes about this long at that rate.
+/// A stream's window of 8 MiB takes about this long at 0.3 Mbit/s.
 const WAIT_MAX: Duration = Duration::from_secs(240);
 
-/// When a stream of one connection has last delivered bulk data. Clones share that time.
+/// The bytes that the streams of one connection have received. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Congestion(Arc<Mutex<Option<Instant>>>);
+pub struct Congestion(Arc<AtomicU64>);
 
 impl Congestion {
-    pub(super) fn note_message(&self, bytes: usize) {
-        if bytes >= BULK_BYTES_MIN {
-            *self.0.lock() = Some(Instant::now());
-        }
+    /// The transport reports bytes as they arrive, before their message is complete.
+    pub fn note_received(&self, bytes: usize) {
+        self.0.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Waits for `call` for `limit`, and longer while bulk data arrives ahead of its reply.
-    pub(super) async fn wait<T>(
+    /// Waits for `work` for `limit`, and again for as long as bulk data arrives meanwhile.
+    pub(crate) async fn wait<T>(
         &self,
         limit: Duration,
-        mut call: Pin<&mut impl Future<Output = T>>,
+        mut work: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
-        let began = Instant::now();
-        let mut due = began + limit;
+        let (began, early) = (Instant::now(), IN_FLIGHT_MAX.min(limit));
         loop {
-            if let Ok(reply) = timeout_at(due, call.as_mut()).await {
-                return Some(reply);
+            if let Ok(done) = timeout(early, work.as_mut()).await {
+                return Some(done);
             }
-            let arrived = self.0.lock().filter(|at| *at > began + IN_FLIGHT_MAX)?;
-            due = Some((arrived + GAP_MAX).min(began + WAIT_MAX)).filter(|it| *it > due)?;
+            let before = self.0.load(Ordering::Relaxed);
+            if let Ok(done) = timeout(limit - early, work.as_mut()).await {
+                return Some(done);
+            }
+            let bytes = self.0.load(Ordering::Relaxed) - before;
+            if bytes < BULK_BYTES_MIN || began.elapsed() >= WAIT_MAX {
+                return None;
+            }
         }
     }
 }
@@ -57,17 +59,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_only_while_bulk_data_arrives() {
-        for (bytes, pause_millis, count, waited_seconds) in [
-            (BULK_BYTES_MIN - 1, 2000, 1000, 5),
-            (BULK_BYTES_MIN, 500, 1, 5),
-            (BULK_BYTES_MIN, 2000, 10, 35),
-            (BULK_BYTES_MIN, 2000, 1000, 240),
+        for (bytes, count, waited_seconds) in [
+            (100, 1000, 5),
+            (1 << 20, 1, 5),
+            (16 << 10, 20, 20),
+            (16 << 10, 1000, 240),
         ] {
             let (congestion, began) = (Congestion::default(), Instant::now());
             let call = pin!(async {
                 for _ in 0..count {
-                    sleep(Duration::from_millis(pause_millis)).await;
-                    congestion.note_message(bytes);
+                    sleep(Duration::from_millis(700)).await;
+                    congestion.note_received(bytes);
                 }
                 pending::<()>().await;
             });

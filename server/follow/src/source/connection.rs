@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use prost::Message;
 use quoin_base::config::FollowLogin;
 use quoin_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::wire::{Call, Replies, Wire, WireError};
-use super::{calls::path, congestion::Congestion};
+use super::{Congestion, calls::path};
 use crate::error::{Error, Result};
 
 /// Below the 7 s after which a member gives a client's call up.
@@ -163,7 +163,7 @@ impl Connection {
         limit: Duration,
     ) -> BoxFuture<'_, Result<Bytes>> {
         self.timed(limit, async move {
-            let (reply, mut rest) = self.open(path, message).await?;
+            let (reply, mut rest) = self.open(path, message, None).await?;
             // A call that is dropped before its trailers would reset its stream.
             rest.next().await;
             Ok(reply)
@@ -178,10 +178,8 @@ impl Connection {
         request: &impl Message,
         limit: Duration,
     ) -> Result<Replies> {
-        let opened = self.open(path, request.encode_to_vec().into());
+        let opened = self.open(path, request.encode_to_vec().into(), Some(&self.congestion));
         let (first, rest) = self.timed(limit, opened.boxed()).await?;
-        let congestion = self.congestion.clone();
-        let rest = rest.inspect_ok(move |message| congestion.note_message(message.len()));
         Ok(stream::iter([Ok(first)]).chain(rest).boxed())
     }
 
@@ -215,18 +213,34 @@ impl Connection {
         }
     }
 
+    /// Waits for the next message of a stream for `limit`, and longer while its bytes arrive.
+    pub(crate) async fn receive<T>(
+        &self,
+        limit: Duration,
+        next: impl Future<Output = T>,
+    ) -> Result<T> {
+        let next = self.congestion.wait(limit, std::pin::pin!(next)).await;
+        next.ok_or(Error::TimedOut("the source's changes"))
+    }
+
     async fn timed<T>(&self, limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
         let late = || self.failed(Status::unavailable(format!("no answer within {limit:?}")));
         let answer = self.congestion.wait(limit, std::pin::pin!(call)).await;
         answer.ok_or_else(late)?
     }
 
-    async fn open(&self, path: &'static str, message: Bytes) -> Result<(Bytes, Replies)> {
+    async fn open(
+        &self,
+        path: &'static str,
+        message: Bytes,
+        congestion: Option<&Congestion>,
+    ) -> Result<(Bytes, Replies)> {
         let send = |token| {
             self.send(Call {
                 path,
                 message: message.clone(),
                 token,
+                congestion: congestion.cloned(),
             })
         };
         let token = self.account.token.lock().await.clone();
@@ -312,6 +326,7 @@ impl Connection {
             path: AUTHENTICATE,
             message: request.encode_to_vec().into(),
             token: None,
+            congestion: None,
         };
         match self.send(call).await {
             Ok((reply, _)) => Ok(Some(AuthenticateResponse::decode(reply)?.token.into())),

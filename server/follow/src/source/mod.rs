@@ -15,6 +15,7 @@ mod spool;
 
 pub(crate) use auth::{has_same_auth, is_auth_on};
 pub(crate) use calls::path;
+pub use congestion::Congestion;
 pub(crate) use connection::Connection;
 pub use link::Source;
 pub(crate) use link::{Link, Prefer};

@@ -7,6 +7,8 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use prost::{DecodeError, encoding};
 use tonic::Status;
 
+use super::Congestion;
+
 /// The `client-api-version` of every call. etcd counts calls by it, which tells ours from others.
 pub const CLIENT_VERSION: &str = "quoin-follow";
 /// The longest reply: a deletion of some million keys. etcd could send it in fragments, but takes
@@ -64,6 +66,8 @@ pub struct Call {
     pub message: Bytes,
     /// The auth token.
     pub token: Option<Arc<str>>,
+    /// Of a stream: takes the count of its replies' bytes, if the transport has a bandwidth.
+    pub congestion: Option<Congestion>,
 }
 
 /// Why a call has no replies.
