@@ -20,8 +20,7 @@
 //! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
 //! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
-//! role since. `v12-forced` is a standby at revision 2 that was forced with a bump of
-//! three billion.
+//! role since. `v12-forced` is a standby at revision 2 that was forced.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -223,5 +222,5 @@ async fn a_recorded_survivor_owes_its_bump_to_the_promotion() {
         ..moving::request(Verb::Promote)
     };
     moving::complete(&standby, 0, promote).await.unwrap();
-    assert_eq!(put(&standby, 0, "k", "new").await, 3_000_000_003);
+    assert_eq!(put(&standby, 0, "k", "new").await, 2_100_000_003);
 }

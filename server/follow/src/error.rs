@@ -106,6 +106,12 @@ pub enum Error {
         "etcd has the alarm CORRUPT, so its data is damaged or was moved; see `etcdctl alarm list`"
     )]
     Corrupt,
+    #[error(
+        "etcd has the alarm CORRUPT from a cutover that these members have missed, so this cluster \
+         may lack later writes; leave the alarm. If neither its archive nor a copy of this cluster \
+         has them, stop etcd and run `quoinctl move promote`"
+    )]
+    MissedCut,
     #[error("the fence did not hold: {0}")]
     Fence(&'static str),
     #[error(

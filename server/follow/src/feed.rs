@@ -40,7 +40,8 @@ pub(crate) async fn open(
     confirm(&local).await?;
     let breaks_count = local.mark().breaks_count;
     if matches!(local.phase(), MovePhase::Seeding | MovePhase::Deposed) {
-        return Err(Error::Superseded);
+        let heir = rival::heir(&local.mark()).map(|it| it.cluster_id);
+        return Err(heir.map_or(Error::Superseded, Error::DeposedBy));
     }
     let tail = Tail::open(&local.store, after)?;
     let sender = Sender {

@@ -199,7 +199,8 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         (Open, _) => next_when_open(local, mark, has_problem),
         (Fenced, _) => {
             "the standby ends this; if `quoinctl move status` there shows that it follows this \
-             cluster, or if it is lost for good, run `quoinctl move abort --force` here"
+             cluster, or if it is lost for good, run `quoinctl move abort --force` here. If it \
+             takes the writes and this lasts, follow it from empty data directories"
         }
         (Deposed, _) => {
             "point the clients at the old standby; `quoinctl snapshot save` keeps this \

@@ -24,9 +24,9 @@ pub(crate) fn bump(state: &mut State, amount: u64, from: &Path) -> Result<(), Of
     assert!(amount > 0, "a compaction needs a new revision");
     let refused =
         |text| OfflineError::Flags(format!("cannot bump the revision by {amount}: {text}"));
-    if state.follows() {
+    if state.shares_revisions() {
         return Err(refused(
-            "it must stay equal to that of the source; give the amount to `quoinctl move promote`",
+            "it must stay equal to that of the other cluster of the migration or standby",
         ));
     }
     let mut tx = state.store.write();
@@ -97,8 +97,12 @@ pub fn bump_in_place(config: &ServerConfig) -> Result<(), OfflineError> {
              stop one of the two and restart its clients"
         );
     }
-    if state.follows() {
-        tracing::warn!("the revision is not bumped before a promotion, because it is the source's");
+    if state.shares_revisions() {
+        tracing::warn!(
+            "the revision is not bumped, because the other cluster shares it. A promotion skips \
+             the revisions that may be lost; if this cluster opens in any other way, restart it \
+             once more with these flags"
+        );
     } else {
         bump(&mut state, amount, path)?;
         tracing::warn!(

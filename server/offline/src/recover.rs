@@ -42,7 +42,7 @@ impl Plan {
     /// A primary skips three billion, because its standby may have been promoted.
     pub fn revision_bump(&self) -> u64 {
         let is_needed =
-            !self.verdict().is_complete() && self.state().is_some_and(|it| !it.follows());
+            !self.verdict().is_complete() && self.state().is_some_and(|it| !it.shares_revisions());
         let default = match (is_needed, self.has_had_standby()) {
             (false, _) => 0,
             (true, false) => REVISION_BUMP,

@@ -161,20 +161,19 @@ impl State {
         self.moving.mark().phase() == MovePhase::Seeding
     }
 
-    /// Whether the revisions are those of a source. A fenced or deposed cluster has its own, and
-    /// its other members may have opened again.
-    pub(crate) fn follows(&self) -> bool {
-        self.moving.mark().follows()
+    /// See `MoveMark::shares_revisions`.
+    pub(crate) fn shares_revisions(&self) -> bool {
+        self.moving.mark().shares_revisions()
     }
 
     /// Whether the cluster is a primary, and a standby could have been promoted in its place.
     pub(crate) fn has_had_standby(&self) -> bool {
-        !self.follows() && self.moving.mark().has_had_standby()
+        !self.shares_revisions() && self.moving.mark().has_had_standby()
     }
 
     /// Makes a follower's next promotion skip one that this state may have missed.
     pub(crate) fn defer_bump(&mut self) {
-        if let Some(note) = self.moving.mark().defer_bump(&self.cluster, 0) {
+        if let Some(note) = self.moving.mark().defer_bump(&self.cluster) {
             let ((key, value), mut tx) = (member_row(&note), self.store.write());
             tx.put_row(Table::Members, &key, &value);
             self.last.index += 1;

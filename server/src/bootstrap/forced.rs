@@ -208,7 +208,7 @@ fn refusal(quorum: &RunningQuorum, can_rejoin: bool, is_elsewhere: bool) -> Star
 /// Whether the revision is to be bumped. Warns if it stays although clients may know later ones.
 pub(super) fn should_bump(config: &ServerConfig, stores: &Stores) -> bool {
     let is_asked = config.extended().forced_revision_bump > 0;
-    if !is_asked && !stores.moving.mark().follows() {
+    if !is_asked && !stores.moving.mark().shares_revisions() {
         tracing::warn!(
             "if this member lacks acknowledged writes, their revisions are used again and watchers \
              skip new writes; before you add members, restart it once with --force-new-cluster \
@@ -235,11 +235,11 @@ pub(super) async fn bump(
 
 /// Leaves a follower's bump to its next promotion. The member must not serve before, because the
 /// operator then removes the flags.
-pub(super) async fn defer_bump(config: &ServerConfig, publisher: &Publisher) {
+pub(super) async fn defer_bump(publisher: &Publisher) {
     // The log may change the phase.
     publisher.catch_up().await;
-    let (member, asked) = (&publisher.0, config.extended().forced_revision_bump);
-    if let Some(note) = member.moving.mark().defer_bump(&member.cluster, asked) {
+    let member = &publisher.0;
+    if let Some(note) = member.moving.mark().defer_bump(&member.cluster) {
         publisher.publish(&note).await;
     }
 }

@@ -456,7 +456,7 @@ impl Server {
             }
         }
         if self.config.force_new_cluster {
-            forced::defer_bump(&self.config, &publisher).await;
+            forced::defer_bump(&publisher).await;
         }
         publisher.publish_member(attributes).await;
         catch_up(context).await;

@@ -5,7 +5,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
 use super::split_brain::{copy_volume, return_on_copy};
-use super::support::{ctl, eventually, force, pair, restart};
+use super::support::{ctl, eventually, force, pair, problem, restart, wait_serving};
 use crate::client_tls::{command, finish};
 use crate::support::{put, revision};
 
@@ -31,18 +31,21 @@ async fn assert_promotion_passes(standby: &Cluster, seen: i64) {
 
 #[tokio::test]
 async fn a_forced_standby_skips_the_revisions_of_a_promotion_that_it_has_missed() {
+    let (mut primary, mut standby) = pair(Options::new(1), 1).await;
+    primary.kill_all().unwrap();
+    // The second member that is forced has the note of the first.
     let bumped = [FORCE, "--force-new-cluster-bump-amount=3000000000"];
-    for (flags, skipped) in [(&[FORCE][..], 2_000_000_000), (&bumped, 3_000_000_000)] {
-        let (mut primary, mut standby) = pair(Options::new(1), 1).await;
+    for (flags, skipped) in [(&[FORCE][..], 2_100_000_000), (&bumped, 2_200_000_000)] {
         copy_volume(&mut standby).await;
-        primary.kill_all().unwrap();
         let seen = miss_promotion(&mut standby).await;
         restart(&mut standby, flags).await;
         restart(&mut standby, &[]).await;
-        let kept = moving::status(&standby, 0).await.unwrap().revision;
-        assert_eq!(kept, 6);
+        assert_eq!(moving::status(&standby, 0).await.unwrap().revision, 6);
+        copy_volume(&mut standby).await;
         assert_promotion_passes(&standby, seen).await;
-        assert_eq!(revision(&standby, 0).await, kept + skipped);
+        assert_eq!(revision(&standby, 0).await, 6 + skipped);
+        return_on_copy(&mut standby);
+        wait_serving(&standby).await;
     }
 }
 
@@ -76,4 +79,17 @@ async fn a_deposed_member_is_bumped_because_the_others_may_have_reopened() {
     restart(&mut primary, &[FORCE, "--force-new-cluster-bump-amount=50"]).await;
     force(&primary, Verb::Abort).await;
     assert_eq!(put(&primary, 0, "new", "1").await, 57);
+}
+
+#[tokio::test]
+async fn a_target_that_has_missed_its_cutover_says_so_and_refuses_a_second() {
+    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut quoin).await;
+    force(&quoin, Verb::Cut).await;
+    return_on_copy(&mut quoin);
+    problem(&quoin, "these members have missed").await;
+    restart(&mut quoin, &[FORCE]).await;
+    ctl(&etcd, "alarm disarm").unwrap();
+    eventually(&quoin, "move rehearse", "may have missed a promotion").await;
+    ctl(&quoin, "move cut --yes").unwrap_err();
 }

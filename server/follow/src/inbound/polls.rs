@@ -56,7 +56,9 @@ impl Polls {
 
     pub(super) async fn check_alarms(&self) -> Result<()> {
         let others = lift_abandoned_fences(&self.session).await?;
+        let own = Fence::of(&self.session.mark());
         let (concern, result) = match fence::refuse_others(&others) {
+            _ if others.iter().any(|it| own.precedes(it)) => (None, Err(Error::MissedCut)),
             // etcd still deletes and compacts, and this cluster follows that.
             Err(full @ Error::NoSpace) => (Some(full.to_string()), Ok(())),
             result => (None, result),

@@ -35,6 +35,12 @@ impl Fence {
             && (self.prefix & !FIELD_MAX..=self.prefix).contains(&(alarm.member_id >> FIELD_BITS))
     }
 
+    /// Whether this cluster raised `alarm` in an epoch that its present members have not reached.
+    pub(crate) fn precedes(self, alarm: &AlarmMember) -> bool {
+        let prefix = self.prefix | FIELD_MAX;
+        Self { prefix }.covers(alarm) && !self.covers(alarm)
+    }
+
     pub(crate) async fn raise(self, etcd: &Connection) -> Result<AlarmMember> {
         let member_id = self.prefix << FIELD_BITS | rand::random_range(0..=FIELD_MAX);
         change(etcd, AlarmAction::Activate, member_id).await?;

@@ -78,6 +78,16 @@ impl Verb {
         if let Some((kind, text)) = rival::finding(session) {
             self.note(kind, text);
         }
+        // A Quoin refuses a second switchover. An etcd forgets the first with its alarm.
+        self.note_survivor(
+            if source.is_etcd() {
+                Kind::Obstacle
+            } else {
+                Kind::Warning
+            },
+            "if that happened, restart those that watch, or stop the source and run `quoinctl move \
+             promote`",
+        );
         if let Some(problem) = session.open_port() {
             self.note(Kind::Obstacle, problem);
         }

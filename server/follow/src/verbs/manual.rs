@@ -141,16 +141,16 @@ impl Verb {
 
     /// How far the promotion skips beyond `revision`, to pass all that clients may have seen.
     async fn choose_bump(&mut self, revision: i64, figures: &Figures, has_rival: bool) -> u32 {
-        let (has_forked, deferred) = (self.note_fork(), self.note_survivor());
+        let has_forked = self.note_fork();
+        let deferred = self.note_survivor(Kind::Obstacle, "the default bump is over two billion");
         let bump = match self.request.bump_revision {
-            0 if has_rival || has_forked => deferred.max(PROMOTION_BUMP_MAX.into()),
-            0 => deferred.max(PROMOTION_BUMP.into()),
-            given => given.into(),
+            0 if has_rival || has_forked => deferred.unwrap_or(PROMOTION_BUMP_MAX),
+            0 => deferred.unwrap_or(PROMOTION_BUMP),
+            given => given,
         };
         let is_in_reach = figures.source_revision - revision < i64::from(u32::MAX);
-        let bump = bump.saturating_add(self.note_restored_source(revision).await.into());
-        let bump = u32::try_from(bump)
-            .ok()
+        let bump = bump
+            .checked_add(self.note_restored_source(revision).await)
             .filter(|_| is_in_reach)
             .unwrap_or_else(|| {
                 let text =
@@ -158,7 +158,9 @@ impl Verb {
                 self.note(Kind::Obstacle, text);
                 u32::MAX
             });
-        if is_in_reach && revision + i64::from(bump) <= figures.source_revision {
+        // A watch that resumes at the very revision of the compaction is not cancelled.
+        let is_behind = is_in_reach && revision < figures.source_revision;
+        if is_behind && revision + i64::from(bump) <= figures.source_revision + 1 {
             self.note(
                 Kind::Failure,
                 format!(
@@ -204,18 +206,15 @@ impl Verb {
         has_forked
     }
 
-    /// The bump that a forced start or a recovery has left to this promotion; else 0.
-    fn note_survivor(&mut self) -> u64 {
-        let Some(bump) = self.local.mark().deferred_bump(&self.local.cluster) else {
-            return 0;
-        };
+    /// The bump that a forced start or a recovery has left to a promotion.
+    pub(super) fn note_survivor(&mut self, kind: Kind, advice: &str) -> Option<u32> {
+        let bump = self.local.mark().deferred_bump(&self.local.cluster)?;
         let text = format!(
-            "this cluster was forced or recovered from members that may have missed a promotion, \
-             and lacks any writes since; --bump-revision must pass them, and is at least {bump} by \
-             default"
+            "this cluster was forced or recovered from members that may have missed a promotion \
+             or a cutover, and the writes since. Clients may know their revisions, so {advice}"
         );
-        self.note(Kind::Obstacle, text);
-        bump
+        self.note(kind, text);
+        Some(bump)
     }
 
     async fn is_source_answering(&self) -> bool {
@@ -323,6 +322,7 @@ impl Verb {
             "this cluster lacks the standby's writes and revisions; restart the clients that have \
              used it",
         );
+        self.note_survivor(Kind::Obstacle, "restart those that watch");
         if self.may_go_on() {
             self.local.commit(MoveStep::Reopen(())).await?;
             self.note(Kind::Ok, "this cluster takes writes again");

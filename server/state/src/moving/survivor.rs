@@ -1,9 +1,10 @@
-//! The note that a follower was forced or recovered from a minority of its members.
+//! The note that a cluster was forced or recovered while its revisions were tied to another's.
 //!
-//! Those members may have missed a promotion. A follower cannot skip that promotion's revisions at
-//! once, because it must keep its source's. So its next promotion skips them.
+//! Its survivors may have missed the moment at which it began to take writes. A follower cannot
+//! skip those writes' revisions at once, because it must keep its source's, and a fenced primary
+//! may be about to follow. So the next promotion skips them, and the other verbs warn.
 
-use quoin_proto::quoinpb::MemberAttributes;
+use quoin_proto::{quoinapipb::MovePhase, quoinpb::MemberAttributes};
 use quoin_store::backend::MOVE_NOTE_ID;
 
 use super::{MoveMark, PROMOTION_BUMP_MAX};
@@ -12,22 +13,30 @@ use crate::cluster::Cluster;
 /// Follows the notes that a leader writes (docs/formats/move.md).
 const ID: u64 = MOVE_NOTE_ID + 14;
 
+/// Each forced start adds this, to pass a missed promotion that paid for the one before. The sum
+/// stays below the three billion with which a primary passes its standby's promotions.
+const BUMP_STEP: u32 = 100_000_000;
+const BUMP_MAX: u32 = PROMOTION_BUMP_MAX + 9 * BUMP_STEP;
+
 impl MoveMark {
-    /// The revisions that the next promotion owes to a forced start or a recovery.
-    pub fn deferred_bump(&self, cluster: &Cluster) -> Option<u64> {
-        let note = cluster.published_name(ID).filter(|_| self.follows())?;
-        let (cuts_count, bump) = note.split_once(' ')?;
-        bump.parse()
-            .ok()
-            .filter(|_| cuts_count.parse() == Ok(self.cuts_count))
+    /// Whether the revision must stay equal to that of the other cluster.
+    pub fn shares_revisions(&self) -> bool {
+        self.follows() || self.phase() == MovePhase::Fenced
     }
 
-    /// The note that raises [`Self::deferred_bump`] to at least `asked`; `None` unless the cluster
-    /// follows.
-    pub fn defer_bump(&self, cluster: &Cluster, asked: u64) -> Option<MemberAttributes> {
-        let least = self.deferred_bump(cluster);
-        let bump = asked.max(least.unwrap_or(PROMOTION_BUMP_MAX.into()));
-        self.follows().then(|| MemberAttributes {
+    /// The revisions that the next promotion owes to a forced start or a recovery.
+    pub fn deferred_bump(&self, cluster: &Cluster) -> Option<u32> {
+        let note = cluster.published_name(ID)?;
+        let (cuts_count, bump) = note.split_once(' ')?;
+        let is_current = self.shares_revisions() && cuts_count.parse() == Ok(self.cuts_count);
+        bump.parse().ok().filter(|_| is_current)
+    }
+
+    /// The note that raises [`Self::deferred_bump`]; `None` if the cluster can be bumped at once.
+    pub fn defer_bump(&self, cluster: &Cluster) -> Option<MemberAttributes> {
+        let missed = self.deferred_bump(cluster).unwrap_or(PROMOTION_BUMP_MAX);
+        let bump = missed.saturating_add(BUMP_STEP).min(BUMP_MAX);
+        self.shares_revisions().then(|| MemberAttributes {
             member_id: ID,
             name: format!("{} {bump}", self.cuts_count),
             client_urls: Vec::new(),
@@ -37,21 +46,17 @@ impl MoveMark {
 
 #[cfg(test)]
 mod tests {
-    use quoin_proto::quoinapipb::MovePhase;
-
     use super::*;
 
     #[test]
-    fn a_deferred_bump_only_grows_and_ends_with_the_promotion() {
+    fn a_deferred_bump_grows_with_each_forced_start_and_ends_with_the_promotion() {
         let (cluster, mut mark) = (Cluster::default(), MoveMark::default());
-        assert_eq!(mark.defer_bump(&cluster, 1), None);
+        assert_eq!(mark.defer_bump(&cluster), None);
         mark.enter(MovePhase::Following);
         assert_eq!(mark.deferred_bump(&cluster), None);
-        for (asked, owed) in [(0, 2), (3, 3), (1, 3)] {
-            let note = mark.defer_bump(&cluster, asked * 1_000_000_000).unwrap();
-            assert_eq!(note.name, format!("0 {owed}000000000"));
-            cluster.publish(note);
-            assert_eq!(mark.deferred_bump(&cluster), Some(owed * 1_000_000_000));
+        for owed in (21..=29).chain([29]) {
+            cluster.publish(mark.defer_bump(&cluster).unwrap());
+            assert_eq!(mark.deferred_bump(&cluster), Some(owed * 100_000_000));
         }
         mark.open(7, true);
         mark.enter(MovePhase::Following);
