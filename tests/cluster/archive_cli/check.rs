@@ -71,7 +71,8 @@ async fn verify_passes_again_once_a_base_has_replaced_a_lost_segment() {
 
 #[tokio::test]
 async fn an_idle_cluster_replaces_a_base_that_went_to_a_bare_mount_point() {
-    let mut site = Site::start(Options::new(1).encrypted()).await;
+    let unchecked = Options::new(1).flags(["--archive-check-interval=0"]);
+    let mut site = Site::start(unchecked.encrypted()).await;
     site.write(&["put a 2"]).await;
     fs::rename(site.path("archive"), site.path("share")).unwrap();
     site.wait_logged("the archive has a gap, which a new base closes")
@@ -82,8 +83,21 @@ async fn an_idle_cluster_replaces_a_base_that_went_to_a_bare_mount_point() {
     fs::rename(site.path("share"), site.path("archive")).unwrap();
     site.cluster.process(0).unwrap().resume().unwrap();
     wait_gauge(&site.cluster, "bases_total", |it| it > 2).await;
-    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
     assert_eq!(site.restorable(), 2);
+}
+
+#[tokio::test]
+async fn an_idle_cluster_reports_that_its_storage_is_gone() {
+    let mut site = Site::start(Options::new(1)).await;
+    wait_gauge(&site.cluster, CHECKED_AT, |it| it > 0).await;
+    site.cluster.process(0).unwrap().pause().unwrap();
+    fs::rename(site.path("archive"), site.path("share")).unwrap();
+    fs::write(site.path("archive"), "no directory").unwrap();
+    site.cluster.process(0).unwrap().resume().unwrap();
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    site.says("status", 1, "would not bring this cluster back");
+    fs::remove_file(site.path("archive")).unwrap();
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
 }
 
 #[tokio::test]

@@ -171,12 +171,8 @@ async fn check(
 
 fn repair_for(probed: &Probed, chain: &Chain, failures_count: u32) -> Option<Repair> {
     let cause = probed.unusable.last().map(|it| it.cause);
-    // A base that was lost in a quiet time lay after the last change, so no segment leads there.
-    let (last, end) = (chain.last.to, chain.head.end.unwrap_or_default());
-    let is_out_of_reach = failures_count > 0 && last < end && last.revision == end.revision;
     match (cause, &probed.failure) {
         (None, None) => None,
-        (None | Some(Cause::Absent), Some(_)) if is_out_of_reach => Some(Repair::Gap(last)),
         (None | Some(Cause::Absent), Some(_)) => Some(Repair::Survey),
         (Some(Cause::Content), Some(_)) => probed.reached.or(chain.head.start).map(Repair::Gap),
         // One failed request says little about the object.

@@ -15,6 +15,10 @@ use super::{archivist::Archivist, shared::Archive};
 /// A lag of this much more than the interval is logged.
 const LAG_MARGIN: Duration = Duration::from_secs(60);
 
+/// An idle cluster has no lag, and its checks wait for the storage. So a leader that has not found
+/// its base for this many intervals, and at least that long, reports that no restore would work.
+const UNCONFIRMED_MAX: (u32, Duration) = (10, Duration::from_secs(10));
+
 /// Runs until dropped.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let mut before = member.mark();
@@ -104,6 +108,8 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         .as_ref()
         .is_some_and(|id| !archive.key().is_some_and(|it| it.has(id)));
     let is_file_rejected = archive.target.keys.lock().is_file_rejected;
+    let limit = (archive.config.interval * UNCONFIRMED_MAX.0).max(UNCONFIRMED_MAX.1);
+    let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
     figures.interval = archive.config.interval;
@@ -119,6 +125,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     figures.is_check_failing = (checked.is_failing || figures.is_out_of_reach)
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
+        || is_unconfirmed
         || lacks_key
         || is_file_rejected
         || figures.has_other_flags

@@ -79,30 +79,46 @@ pub(super) async fn run(worker: &Worker) {
                         "cannot archive; writes go on, and it is retried"
                     );
                 }
-                rounds.dropped = worker.chain.send_replace(None).or(rounds.dropped);
+                rounds.dropped = worker.chain.send_replace(None).or(rounds.dropped.take());
                 sleep(backoff.next_pause()).await;
             }
         }
     }
 }
 
+impl Drop for Rounds<'_> {
+    fn drop(&mut self) {
+        *self.worker.archive.unconfirmed_since.lock() = None;
+    }
+}
+
 impl Rounds<'_> {
     /// Returns whether the archive has all changes from before the round.
     async fn round(&mut self) -> Result<bool, Error> {
+        let unconfirmed_since = &self.worker.archive.unconfirmed_since;
+        unconfirmed_since.lock().get_or_insert_with(Instant::now);
         let mut chain = self.checked_chain().await?;
+        *unconfirmed_since.lock() = None;
         if let Some(Repair::Gap(reached)) = self.worker.repair_of(&chain) {
             chain = self.rebase(chain.timeline, chain.head, reached).await?;
         }
-        let is_caught_up = match self.upload_changes(&chain).await {
-            Err(Error::Archive(quoin_archive::Error::Feed(FeedError::Compacted(_)))) => {
+        let uploaded = match self.upload_changes(&chain).await {
+            Err(Error::Archive(quoin_archive::Error::Feed(FeedError::Compacted(_)))) => None,
+            // No segment leads to a lost base that lay after the last change.
+            Ok((segments, _)) if segments.is_empty() && Some(chain.last.to) < chain.head.end => {
+                None
+            }
+            uploaded => Some(uploaded?),
+        };
+        let is_caught_up = match uploaded {
+            Some((segments, is_caught_up)) => {
+                self.update(|chain| chain.extend(&segments));
+                is_caught_up
+            }
+            None => {
                 self.rebase(chain.timeline, chain.head, chain.last.to)
                     .await?;
                 false
-            }
-            uploaded => {
-                let (segments, is_caught_up) = uploaded?;
-                self.update(|chain| chain.extend(&segments));
-                is_caught_up
             }
         };
         self.record_progress().await?;

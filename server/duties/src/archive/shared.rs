@@ -55,6 +55,8 @@ pub struct Archive {
     /// This process has read the archive back. An earlier one may have had another URL, endpoint or
     /// mount, so its check says nothing about this storage.
     pub(super) is_checked: AtomicBool,
+    /// While this member leads: since when its rounds have not found their base in the storage.
+    pub(super) unconfirmed_since: Mutex<Option<tokio::time::Instant>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
     /// The hosts that a managed member lists; see [`quoin_archive::Timeline::last_of_site`].
@@ -79,6 +81,7 @@ impl Archive {
             wake: Notify::new(),
             must_branch: must_branch.into(),
             is_checked: false.into(),
+            unconfirmed_since: Mutex::default(),
             peer_urls,
             sites: Vec::new(),
             cannot_restore: false,
