@@ -5,7 +5,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
 use super::split_brain::{copy_volume, return_on_copy};
-use super::support::{ctl, eventually, force, pair, problem, restart, wait_serving};
+use super::support::{assert_same, ctl, eventually, force, pair, problem, restart, wait_serving};
 use crate::client_tls::{command, finish};
 use crate::support::{put, revision};
 
@@ -68,7 +68,7 @@ async fn a_recovered_standby_skips_them_too() {
 }
 
 #[tokio::test]
-async fn a_deposed_member_is_bumped_because_the_others_may_have_reopened() {
+async fn a_deposed_member_keeps_its_history_and_warns_when_it_is_reopened() {
     let (mut primary, standby) = pair(Options::new(1), 1).await;
     primary.terminate(0).await.unwrap();
     eventually(&standby, "move promote --yes", "takes the writes").await;
@@ -77,18 +77,24 @@ async fn a_deposed_member_is_bumped_because_the_others_may_have_reopened() {
     deposed.await.unwrap();
     drop(standby);
     restart(&mut primary, &[FORCE, "--force-new-cluster-bump-amount=50"]).await;
-    force(&primary, Verb::Abort).await;
-    assert_eq!(put(&primary, 0, "new", "1").await, 57);
+    let old = ctl(&primary, "get kept --rev=4 --consistency=s").unwrap();
+    assert_eq!(old, "kept\n2");
+    eventually(&primary, "move abort", "restart those that watch").await;
 }
 
 #[tokio::test]
 async fn a_target_that_has_missed_its_cutover_says_so_and_refuses_a_second() {
     let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
     copy_volume(&mut quoin).await;
+    // The copy needs a new seed, which raises its epoch beyond the cutover's.
+    put(&etcd, 0, "kept", "3").await;
+    let last = put(&etcd, 0, "kept", "4").await;
+    assert_same(&etcd, &quoin).await;
+    ctl(&etcd, &format!("compaction {last} --physical")).unwrap();
     force(&quoin, Verb::Cut).await;
     return_on_copy(&mut quoin);
     problem(&quoin, "these members have missed").await;
-    restart(&mut quoin, &[FORCE]).await;
+    assert_eq!(moving::status(&quoin, 0).await.unwrap().revision, last);
     ctl(&etcd, "alarm disarm").unwrap();
     eventually(&quoin, "move rehearse", "may have missed a promotion").await;
     ctl(&quoin, "move cut --yes").unwrap_err();

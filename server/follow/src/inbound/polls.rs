@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
-use quoin_proto::quoinapipb::MovePhase;
+use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
 use quoin_state::moving::Rows;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
@@ -58,7 +58,7 @@ impl Polls {
         let others = lift_abandoned_fences(&self.session).await?;
         let own = Fence::of(&self.session.mark());
         let (concern, result) = match fence::refuse_others(&others) {
-            _ if others.iter().any(|it| own.precedes(it)) => (None, Err(Error::MissedCut)),
+            _ if others.iter().any(|it| own.is_kin(it)) => (None, Err(Error::MissedCut)),
             // etcd still deletes and compacts, and this cluster follows that.
             Err(full @ Error::NoSpace) => (Some(full.to_string()), Ok(())),
             result => (None, result),
@@ -154,6 +154,20 @@ impl Polls {
     }
 }
 
+/// A new seed raises the epoch, after which the fence of a missed cutover would pass for abandoned.
+pub(super) async fn note_missed_cut(session: &Session, etcd: &Connection) -> Result<()> {
+    let mark = session.mark();
+    let own = Fence::of(&mark);
+    let (_, others) = own.sort_alarms(etcd).await?;
+    if others.iter().any(|it| own.is_kin(it))
+        && mark.deferred_bump(&session.cluster).is_none()
+        && let Some(note) = mark.defer_bump(&session.cluster)
+    {
+        Box::pin(session.proposer.propose(Request::MemberAttributes(note))).await?;
+    }
+    Ok(())
+}
+
 /// Lifts the fences from before the committed `Following`. Their calls can reach etcd at any time.
 /// Returns etcd's other alarms.
 pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<AlarmMember>> {
@@ -162,7 +176,11 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<Alarm
         return Err(Error::Superseded);
     }
     let etcd = session.link()?.shared().await?;
-    let (abandoned, others) = Fence::of(&mark).sort_alarms(&etcd).await?;
+    let (mut abandoned, mut others) = Fence::of(&mark).sort_alarms(&etcd).await?;
+    if mark.unsettled() == MovePhase::None && mark.deferred_bump(&session.cluster).is_some() {
+        // These members may have counted past the epoch of a cutover that they have missed.
+        others.append(&mut abandoned);
+    }
     if !abandoned.is_empty() {
         if etcd.has_fragile_alarms() && others.iter().any(|it| it.alarm() == AlarmType::Nospace) {
             // Its members would take puts again, except for those that restart.

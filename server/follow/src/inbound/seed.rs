@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::batches::{commit_changes, commit_rows, commit_seed};
 use super::snapshot::Snapshot;
-use super::{ancestry, restored_etcd, superseded};
+use super::{ancestry, polls, restored_etcd, superseded};
 use crate::error::{Error, Result};
 use crate::member::{Activity, step};
 use crate::source::{Connection, Spool};
@@ -57,6 +57,9 @@ pub(super) async fn load(
     let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
     if is_seed && session.mark().phase() != MovePhase::Seeding {
         if session.phase() == MovePhase::Following {
+            if source.is_etcd() {
+                polls::note_missed_cut(session, source).await?;
+            }
             Note::WholeCopy.write(session, &after.to_string()).await?;
         }
         let instance = rand::random_range(1..=u64::MAX);

@@ -35,10 +35,10 @@ impl Fence {
             && (self.prefix & !FIELD_MAX..=self.prefix).contains(&(alarm.member_id >> FIELD_BITS))
     }
 
-    /// Whether this cluster raised `alarm` in an epoch that its present members have not reached.
-    pub(crate) fn precedes(self, alarm: &AlarmMember) -> bool {
+    /// Whether this cluster raised `alarm`, also in an epoch that its members have not reached.
+    pub(crate) fn is_kin(self, alarm: &AlarmMember) -> bool {
         let prefix = self.prefix | FIELD_MAX;
-        Self { prefix }.covers(alarm) && !self.covers(alarm)
+        Self { prefix }.covers(alarm)
     }
 
     pub(crate) async fn raise(self, etcd: &Connection) -> Result<AlarmMember> {

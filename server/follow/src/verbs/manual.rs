@@ -210,8 +210,8 @@ impl Verb {
     pub(super) fn note_survivor(&mut self, kind: Kind, advice: &str) -> Option<u32> {
         let bump = self.local.mark().deferred_bump(&self.local.cluster)?;
         let text = format!(
-            "this cluster was forced or recovered from members that may have missed a promotion \
-             or a cutover, and the writes since. Clients may know their revisions, so {advice}"
+            "this cluster has returned from members that may have missed a promotion or a \
+             cutover, and the writes since. Clients may know their revisions, so {advice}"
         );
         self.note(kind, text);
         Some(bump)

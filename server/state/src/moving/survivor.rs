@@ -1,8 +1,8 @@
-//! The note that a cluster was forced or recovered while its revisions were tied to another's.
+//! The note that a cluster's members may have missed the moment at which it began to take writes.
 //!
-//! Its survivors may have missed the moment at which it began to take writes. A follower cannot
-//! skip those writes' revisions at once, because it must keep its source's, and a fenced primary
-//! may be about to follow. So the next promotion skips them, and the other verbs warn.
+//! A forced start and a recovery leave it if they cannot skip those writes' revisions at once: a
+//! follower must keep its source's, a fenced primary may be about to follow, and a deposed one has
+//! the history of the lost writes. So the next promotion skips them, and the other verbs warn.
 
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::MemberAttributes};
 use quoin_store::backend::MOVE_NOTE_ID;
@@ -19,9 +19,9 @@ const BUMP_STEP: u32 = 100_000_000;
 const BUMP_MAX: u32 = PROMOTION_BUMP_MAX + 9 * BUMP_STEP;
 
 impl MoveMark {
-    /// Whether the revision must stay equal to that of the other cluster.
+    /// Whether the other cluster compares its revisions with this one's.
     pub fn shares_revisions(&self) -> bool {
-        self.follows() || self.phase() == MovePhase::Fenced
+        self.follows() || matches!(self.phase(), MovePhase::Fenced | MovePhase::Deposed)
     }
 
     /// The revisions that the next promotion owes to a forced start or a recovery.
