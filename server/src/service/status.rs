@@ -538,6 +538,15 @@ pub(crate) fn future_time(now: i64) -> Status {
     ))
 }
 
+/// A time that is the present on this member's clock, but the past on the leader's.
+pub(crate) fn clock_behind(now: i64) -> Status {
+    let now = utc(now);
+    Status::failed_precondition(format!(
+        "quoin: here it is {now}, and the last write has a later time; correct the clocks, or give \
+         a revision"
+    ))
+}
+
 /// A time whose marks contradict each other.
 pub(crate) fn ambiguous_time(revisions: quoin_base::wall_time::Ambiguous<i64>) -> Status {
     Status::failed_precondition(format!("quoin: {revisions}"))

@@ -375,3 +375,22 @@ async fn a_replaced_cluster_whose_clock_is_ahead_does_not_contest_a_restore_to_i
         .unwrap();
     site.wait_roles(&["former owner", "owner"]).await;
 }
+
+#[tokio::test]
+async fn a_member_whose_clock_is_behind_does_not_give_the_present_for_a_past_time() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put a 2"]).await;
+    marked_time(&site.cluster).await;
+    shift_clock(&site, -1);
+    let client = Client::new(Config::new(site.cluster.urls())).unwrap();
+    let refused = wait::until("the refusal", wait::DEADLINE, async || {
+        let request = RevisionAtRequest {
+            time: now() - 56_000,
+        };
+        let told = format!("{:?}", client.revision_at(request).await);
+        told.contains("correct the clocks")
+            .then_some(())
+            .ok_or(told)
+    });
+    refused.await.unwrap();
+}

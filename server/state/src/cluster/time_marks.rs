@@ -140,6 +140,17 @@ impl Timeline {
         self.0
     }
 
+    /// Whether the leader's clock had clearly passed `time` at its last mark. A mark from an unset
+    /// clock proves nothing.
+    pub fn has_passed(&self, time: i64) -> bool {
+        let last = self
+            .0
+            .iter()
+            .max_by_key(|mark| (mark.position(), mark.time));
+        let lead = last.map_or(0, |mark| mark.time.saturating_sub(time));
+        (RINGS[0].0..wall_time::ERROR_MAX).contains(&lead)
+    }
+
     /// The highest position that is marked.
     pub fn last_position(&self) -> Option<Position> {
         self.0.iter().map(TimeMark::position).max()

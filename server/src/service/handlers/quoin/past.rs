@@ -165,6 +165,8 @@ impl QuoinService {
         context.linearize().await?;
         let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
         let mark = match time >= asked {
+            // This member's clock is behind the leader's, so the present is no answer.
+            true if timeline.has_passed(time) => return Err(status::clock_behind(asked)),
             true => Some(TimeMark {
                 revision,
                 index: 0,
