@@ -65,11 +65,13 @@ impl Claim<'_> {
             let ends = ends.collect();
             return Ok(Some(Listing { time, ends }));
         }
-        if parent.revision < end || restored.is_none_or(|it| it.role != Role::Owner) {
+        let is_later = |it: &Catalog| it.id() != parent.timeline && it.role >= Role::Owner;
+        if parent.revision < end || self.catalogs.iter().any(is_later) {
             crate::complain(
                 "Warning: the archive has later writes, which may have been copied back since a \
                  restore printed this --to. Unless the new cluster owns the archive already, it \
-                 reports them until you confirm it with `quoinctl archive take-over`.",
+                 reports them until you confirm it with `quoinctl archive take-over`. To give \
+                 them up now, repeat this restore with the revision alone in --to.",
             );
         }
         let ends = [(parent.timeline.clone(), parent.position())].into();
