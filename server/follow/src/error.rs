@@ -107,9 +107,9 @@ pub enum Error {
     )]
     Corrupt,
     #[error(
-        "etcd has the alarm CORRUPT from a cutover that these members have missed, so this cluster \
-         may lack later writes; leave the alarm. If neither its archive nor a copy of this cluster \
-         has them, stop etcd and run `quoinctl move promote`"
+        "etcd has the alarm CORRUPT from a cutover whose end these members have missed, so this \
+         cluster may lack later writes; leave the alarm. If neither its archive nor a copy of this \
+         cluster has them, stop etcd and run `quoinctl move promote`"
     )]
     MissedCut,
     #[error("the fence did not hold: {0}")]

@@ -44,6 +44,8 @@ pub(super) struct Core {
     pub(super) archive: Option<Arc<Archive>>,
     /// The initial corruption check comes before serving.
     pub(super) checks_state: bool,
+    /// So does the note of a forced start.
+    pub(super) force_noted: tokio_util::sync::CancellationToken,
     /// A background duty failed in a way that must stop the process.
     pub(super) failure: watch::Sender<Option<String>>,
 }
@@ -171,7 +173,7 @@ impl Plan {
         };
         let failure = spawn_compactions(config, &context, &tasks);
         quoin_duties::spawn(&context, config, &context.metrics, self.archive.clone());
-        tasks.spawn_until_stopped("move", context.mover.clone().run());
+        let force_noted = super::forced::spawn_mover(config, &context);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
         let top = Top::new(context.clone(), self.parts.hub.clone());
@@ -190,6 +192,7 @@ impl Plan {
                 && config
                     .feature_gates
                     .is_enabled(FeatureGate::InitialCorruptCheck),
+            force_noted,
             context,
             hub: self.parts.hub,
             registry: self.parts.registry,

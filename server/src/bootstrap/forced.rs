@@ -11,13 +11,15 @@ use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_duties::Publisher;
 use quoin_offline::identity::Ids;
 use quoin_raft::{LogStore, Origin};
+use quoin_state::replica::{self, Replica};
+use tokio_util::sync::CancellationToken;
 
 use super::managed::{Directory, cleanup};
 use super::running_quorum::{RunningQuorum, Survey, Survivor};
 use super::{
     halt::Halt, identity::Identity, start_error::StartError, stores::Stores, witness::texts,
 };
-use crate::peer::PeerNetwork;
+use crate::{peer::PeerNetwork, service::Context};
 
 /// How long a busy original may take to answer its copy, if that has `--follow`.
 const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -233,13 +235,29 @@ pub(super) async fn bump(
     bumped.map_err(|error| failed(error_chain(&error)))
 }
 
-/// Leaves a follower's bump to its next promotion. The member must not serve before, because the
-/// operator then removes the flags.
-pub(super) async fn defer_bump(publisher: &Publisher) {
+/// Starts the member's part in a move. A forced follower first leaves its bump to the next
+/// promotion, because without that note it would lift the fence of a cutover that it has missed.
+///
+/// The member must not serve before the result is cancelled: the operator then removes the flags.
+pub(super) fn spawn_mover(config: &ServerConfig, context: &Context) -> CancellationToken {
+    let (mover, noted) = (context.mover.clone(), CancellationToken::new());
+    let publisher = (config.force_new_cluster).then(|| Publisher(Replica::clone(context)));
+    let pending = noted.clone().drop_guard();
+    context.tasks.spawn_until_stopped("move", async move {
+        if let Some(publisher) = publisher {
+            Box::pin(defer_bump(&publisher)).await;
+        }
+        drop(pending);
+        mover.run().await;
+    });
+    noted
+}
+
+async fn defer_bump(publisher: &Publisher) {
     // The log may change the phase.
     publisher.catch_up().await;
     let member = &publisher.0;
-    if let Some(note) = member.moving.mark().defer_bump(&member.cluster) {
+    if let Some(note) = replica::Survivor::next_note(&member.moving.mark(), &member.cluster) {
         publisher.publish(&note).await;
     }
 }

@@ -73,6 +73,8 @@ pub struct Server {
     heartbeat_interval: Duration,
     /// The initial corruption check comes before serving.
     checks_state: bool,
+    /// So does the note of a forced start.
+    force_noted: tokio_util::sync::CancellationToken,
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
     defrag_bytes_min: u64,
     /// Taken once the member has caught up, to delete or report the data that was set aside.
@@ -313,6 +315,7 @@ fn assemble(
         archive,
         top,
         checks_state,
+        force_noted,
         failure,
     } = core;
     let tasks = &context.tasks;
@@ -359,6 +362,7 @@ fn assemble(
         archive,
         _metrics: registration,
         checks_state,
+        force_noted,
         heartbeat_interval: config.heartbeat_interval,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         cleanup: None,
@@ -455,9 +459,7 @@ impl Server {
                 publisher.publish(&note).await;
             }
         }
-        if self.config.force_new_cluster {
-            forced::defer_bump(&publisher).await;
-        }
+        self.force_noted.cancelled().await;
         publisher.publish_member(attributes).await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;

@@ -99,3 +99,29 @@ async fn a_target_that_has_missed_its_cutover_says_so_and_refuses_a_second() {
     eventually(&quoin, "move rehearse", "may have missed a promotion").await;
     ctl(&quoin, "move cut --yes").unwrap_err();
 }
+
+#[tokio::test]
+async fn a_target_that_is_forced_during_its_cutover_leaves_the_fence() {
+    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    quoin.terminate(0).await.unwrap();
+    let armed = [("QUOIN_FAILPOINTS", "move-before-open=pause".into())];
+    quoin.start_member_with(0, &armed).unwrap();
+    eventually(&quoin, "move status", "seen current").await;
+    let line = format!("--endpoints={} move cut --yes --force", quoin.url(0));
+    let mut cut = command(&line).spawn().unwrap();
+    let process = quoin.process(0).unwrap();
+    let reached = process.wait_output("failpoint move-before-open: ", moving::DEADLINE);
+    reached.await.unwrap();
+    cut.kill().unwrap();
+    cut.wait().unwrap();
+    quoin.kill_all().unwrap();
+    // The lost members may have committed the next entry, and taken writes.
+    quoin.set_flags(0, &[FORCE]).unwrap();
+    quoin.start_all().unwrap();
+    problem(&quoin, "these members have missed").await;
+    eventually(&quoin, "move abort", "these members have missed").await;
+    let refused = ctl(&etcd, "put reused 1").unwrap_err();
+    assert!(refused.contains("corrupt cluster"), "{refused}");
+    drop(etcd);
+    eventually(&quoin, "move promote --yes", "from revision 2100000006").await;
+}

@@ -7,8 +7,8 @@ use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
-use quoin_state::moving::Rows;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
+use quoin_state::{moving::Rows, replica::Survivor};
 use quoin_store::mvcc::change_set::Row;
 
 use super::lease_order::LeaseOrder;
@@ -56,9 +56,9 @@ impl Polls {
 
     pub(super) async fn check_alarms(&self) -> Result<()> {
         let others = lift_abandoned_fences(&self.session).await?;
-        let own = Fence::of(&self.session.mark());
+        let has_missed_cut = note_missed_cut(&self.session, &others).await?;
         let (concern, result) = match fence::refuse_others(&others) {
-            _ if others.iter().any(|it| own.is_kin(it)) => (None, Err(Error::MissedCut)),
+            _ if has_missed_cut => (None, Err(Error::MissedCut)),
             // etcd still deletes and compacts, and this cluster follows that.
             Err(full @ Error::NoSpace) => (Some(full.to_string()), Ok(())),
             result => (None, result),
@@ -154,18 +154,20 @@ impl Polls {
     }
 }
 
-/// A new seed raises the epoch, after which the fence of a missed cutover would pass for abandoned.
-pub(super) async fn note_missed_cut(session: &Session, etcd: &Connection) -> Result<()> {
+/// Whether the alarms that this cluster does not lift include a fence of its own. That is noted,
+/// because an operator can disarm it, and after a new seed's epochs it would pass for abandoned.
+pub(super) async fn note_missed_cut(session: &Session, others: &[AlarmMember]) -> Result<bool> {
     let mark = session.mark();
-    let own = Fence::of(&mark);
-    let (_, others) = own.sort_alarms(etcd).await?;
-    if others.iter().any(|it| own.is_kin(it))
-        && mark.deferred_bump(&session.cluster).is_none()
-        && let Some(note) = mark.defer_bump(&session.cluster)
+    let has_missed = others.iter().any(|it| Fence::of(&mark).is_kin(it));
+    if has_missed
+        && Survivor::read(&mark, &session.cluster).is_none()
+        && let Some(note) = Survivor::next_note(&mark, &session.cluster)
     {
+        // A leader that was replaced sees its successor's fence.
+        session.confirm().await?;
         Box::pin(session.proposer.propose(Request::MemberAttributes(note))).await?;
     }
-    Ok(())
+    Ok(has_missed)
 }
 
 /// Lifts the fences from before the committed `Following`. Their calls can reach etcd at any time.
@@ -177,8 +179,8 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<Alarm
     }
     let etcd = session.link()?.shared().await?;
     let (mut abandoned, mut others) = Fence::of(&mark).sort_alarms(&etcd).await?;
-    if mark.unsettled() == MovePhase::None && mark.deferred_bump(&session.cluster).is_some() {
-        // These members may have counted past the epoch of a cutover that they have missed.
+    if Survivor::read(&mark, &session.cluster).is_some_and(|it| it.may_have_missed_cut) {
+        // An open etcd would give the revisions of that cutover's lost writes to other ones.
         others.append(&mut abandoned);
     }
     if !abandoned.is_empty() {

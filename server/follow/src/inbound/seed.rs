@@ -16,7 +16,7 @@ use super::snapshot::Snapshot;
 use super::{ancestry, polls, restored_etcd, superseded};
 use crate::error::{Error, Result};
 use crate::member::{Activity, step};
-use crate::source::{Connection, Spool};
+use crate::source::{Connection, Spool, fence::Fence};
 use crate::{notes::Note, session::Session};
 
 /// Records that the reading thread hands over at once.
@@ -58,7 +58,8 @@ pub(super) async fn load(
     if is_seed && session.mark().phase() != MovePhase::Seeding {
         if session.phase() == MovePhase::Following {
             if source.is_etcd() {
-                polls::note_missed_cut(session, source).await?;
+                let (_, others) = Fence::of(&session.mark()).sort_alarms(source).await?;
+                polls::note_missed_cut(session, &others).await?;
             }
             Note::WholeCopy.write(session, &after.to_string()).await?;
         }

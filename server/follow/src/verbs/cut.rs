@@ -13,6 +13,7 @@ use quoin_proto::quoinapipb::{
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
+use quoin_state::replica::Survivor;
 use tokio::time::{Instant, sleep};
 
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
@@ -320,7 +321,14 @@ impl Verb {
         if self.local.mark().phase() == MovePhase::Open {
             return Err(Error::Superseded);
         }
-        let text = match self.local.mark().is_halted {
+        let mark = self.local.mark();
+        if mark.is_of_etcd() && Survivor::read(&mark, &self.local.cluster).is_some() {
+            let alarms = fence::alarms(&*self.local.link()?.shared().await?).await?;
+            if alarms.iter().any(|it| Fence::of(&mark).is_kin(it)) {
+                return Err(Error::MissedCut);
+            }
+        }
+        let text = match mark.is_halted {
             true => "this cluster has stopped following the source, and has no fence there",
             false => "this cluster follows the source, and has no fence of its own there",
         };

@@ -90,6 +90,11 @@ impl MoveMark {
         )
     }
 
+    /// Whether the other cluster compares its revisions with this one's.
+    pub fn shares_revisions(&self) -> bool {
+        self.follows() || matches!(self.phase(), MovePhase::Fenced | MovePhase::Deposed)
+    }
+
     /// Whether the source is or was an etcd.
     pub fn is_of_etcd(&self) -> bool {
         self.source.kind() == SourceKind::Etcd

@@ -7,7 +7,6 @@ mod command;
 mod handle;
 mod mark;
 mod part;
-mod survivor;
 
 pub use command::{Announcement, Batch, Deletion, MoveCommand, MoveStep, Opening, Rows, Seeding};
 pub use command::{PROMOTION_BUMP, PROMOTION_BUMP_MAX};

@@ -1,6 +1,7 @@
 //! A running member as its background tasks see it, and the one way to run a task while it leads.
 
 mod calls;
+mod survivor;
 mod terms;
 
 use std::ops::Deref;
@@ -15,6 +16,7 @@ use crate::apply::{CompactionWatch, State};
 use crate::cluster::Feature;
 use crate::proposal::{Applied, LeaderView, Proposer, ReadGate};
 pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
+pub use survivor::Survivor;
 pub use terms::{Phases, TaskResult, Terms};
 
 /// The parts of a running member. Cheap to clone, and dereferences to its [`State`].

@@ -54,6 +54,8 @@ pub(super) struct Ledger {
     pub(super) is_of_etcd: bool,
     /// etcd has returned on old volumes (`pair/old_volumes`).
     pub(super) has_etcd_gone_back: bool,
+    /// The cluster that was forced from an old volume (`pair/survivor`).
+    pub(super) survivor: Option<usize>,
     pub(super) sides: [Side; 2],
     /// etcd's revisions since the latest cut. They can be its own, made while the fence was lifted.
     mirrored: Changes,

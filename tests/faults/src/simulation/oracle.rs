@@ -119,9 +119,10 @@ impl Oracle {
         self.ledger.lock()
     }
 
-    /// False for an etcd that has returned on old volumes, whose log contradicts what is known.
+    /// False for a cluster that has returned on old volumes, whose log contradicts what is known.
     pub(super) fn is_watching(&self) -> bool {
-        self.side != SOURCE || !self.ledger().has_etcd_gone_back
+        let ledger = self.ledger();
+        ledger.survivor != Some(self.side) && (self.side != SOURCE || !ledger.has_etcd_gone_back)
     }
 
     fn history(&self) -> MappedMutexGuard<'_, History> {

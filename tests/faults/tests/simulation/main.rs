@@ -259,7 +259,8 @@ fn assert_seen(bug: &str, first: u64, mut settings: Settings, signs: &[&str]) {
 #[test]
 fn a_pair_switches_and_promotes_and_an_opening_before_the_drain_is_seen() {
     let settings = calm(Situation::Promotion);
-    assert_occur(&["move-switch", "move-promotion"], &settings);
+    let kinds = ["move-switch", "move-promotion", "move-forced-standby"];
+    assert_occur(&kinds, &settings);
     assert_seen("move-open-before-drain", 3, settings, &["opens without"]);
 }
 

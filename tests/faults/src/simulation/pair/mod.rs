@@ -9,5 +9,6 @@ mod old_volumes;
 mod operator;
 mod promotion;
 mod run;
+mod survivor;
 
 pub(super) use clusters::Pair;

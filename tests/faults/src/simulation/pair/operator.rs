@@ -6,7 +6,7 @@ use quoin_proto::quoinapipb::{MoveRequest, finding::Kind, move_request::Verb};
 use quoin_raft::storage::Loss;
 
 use super::clusters::Pair;
-use crate::simulation::ledger::{BUMP, FOLLOWER, SOURCE};
+use crate::simulation::ledger::{FOLLOWER, SOURCE};
 use crate::simulation::nemesis::{Fault, Victim};
 use crate::simulation::world::World;
 
@@ -74,11 +74,12 @@ impl Pair {
         }
     }
 
-    pub(super) fn promote(&mut self, side: usize) {
+    /// A `bump_revision` of 0 asks for the default.
+    pub(super) fn promote(&mut self, side: usize, bump_revision: u32) {
         let request = MoveRequest {
             verb: Verb::Promote.into(),
             force: true,
-            bump_revision: BUMP,
+            bump_revision,
             ..MoveRequest::default()
         };
         self.act(side, request);

@@ -23,6 +23,7 @@ use crate::simulation::{
 impl Pair {
     pub(super) fn end_with_promotion(&mut self, has_faults: bool) {
         let (standby, primary) = (self.standby(), 1 - self.standby());
+        let survivor = self.survivor(standby);
         let hosts = self.worlds[standby].around.hosts.clone();
         let watcher = self
             .clients
@@ -44,7 +45,7 @@ impl Pair {
                 pair.heal();
             }
             pair.link.quality.lock().cut_until = u64::MAX;
-            pair.promote(standby);
+            pair.promote(standby, BUMP);
         };
         self.repeat("the standby is not promoted", attempt, |pair| {
             pair.mark(standby).takes_writes()
@@ -73,6 +74,9 @@ impl Pair {
         self.worlds.iter().for_each(World::compare_members);
         if let Some(Err(difference)) = is_rewound.then(|| self.check_rewound(standby)) {
             self.record.violated(|| difference);
+        }
+        if let Some(survivor) = survivor.filter(|_| self.record.violation().is_none()) {
+            self.end_with_survivor(standby, survivor);
         }
     }
 
