@@ -16,7 +16,7 @@ use super::{archivist::Archivist, shared::Archive};
 const LAG_MARGIN: Duration = Duration::from_secs(60);
 
 /// An idle cluster has no lag, and its checks wait for the storage. So a leader that has not found
-/// its base for this many intervals, and at least that long, reports that no restore would work.
+/// its objects for this many intervals, and at least that long, reports that a restore would fail.
 const UNCONFIRMED_MAX: (u32, Duration) = (10, Duration::from_secs(10));
 
 /// Runs until dropped.

@@ -98,7 +98,10 @@ impl Rounds<'_> {
         let unconfirmed_since = &self.worker.archive.unconfirmed_since;
         unconfirmed_since.lock().get_or_insert_with(Instant::now);
         let mut chain = self.checked_chain().await?;
-        *unconfirmed_since.lock() = None;
+        // The lag counts from the mark, so it misses lost segments that cannot be uploaded again.
+        if Some(chain.last.to) >= self.worker.member.mark().archived {
+            *unconfirmed_since.lock() = None;
+        }
         if let Some(Repair::Gap(reached)) = self.worker.repair_of(&chain) {
             chain = self.rebase(chain.timeline, chain.head, reached).await?;
         }
@@ -122,6 +125,7 @@ impl Rounds<'_> {
             }
         };
         self.record_progress().await?;
+        *unconfirmed_since.lock() = None;
         Ok(is_caught_up)
     }
 

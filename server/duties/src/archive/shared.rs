@@ -55,7 +55,7 @@ pub struct Archive {
     /// This process has read the archive back. An earlier one may have had another URL, endpoint or
     /// mount, so its check says nothing about this storage.
     pub(super) is_checked: AtomicBool,
-    /// While this member leads: since when its rounds have not found their base in the storage.
+    /// While this member leads: since when its rounds have not found all that the mark counts.
     pub(super) unconfirmed_since: Mutex<Option<tokio::time::Instant>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
