@@ -381,6 +381,7 @@ async fn a_member_whose_clock_is_behind_does_not_give_the_present_for_a_past_tim
     let site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put a 2"]).await;
     marked_time(&site.cluster).await;
+    let later = DateTime::from_timestamp_millis(now()).unwrap().to_rfc3339();
     shift_clock(&site, -1);
     let client = Client::new(Config::new(site.cluster.urls())).unwrap();
     let refused = wait::until("the refusal", wait::DEADLINE, async || {
@@ -393,4 +394,7 @@ async fn a_member_whose_clock_is_behind_does_not_give_the_present_for_a_past_tim
             .ok_or(told)
     });
     refused.await.unwrap();
+    // The archive's end is no answer either, because it may lack writes from before that time.
+    let revert = format!("revert a --archive=archive --yes --to={later}");
+    site.says(&revert, 1, "that time is in the future");
 }

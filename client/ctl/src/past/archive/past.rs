@@ -363,11 +363,9 @@ async fn revision_in_cluster(client: &Client, target: Target) -> Result<Option<i
     match target {
         Target::Revision(revision) => Ok(Some(revision)),
         Target::Time(time) => match client.revision_at(RevisionAtRequest { time }).await {
-            Err(Error::Server(refusal))
-                if matches!(refusal.code, Code::OutOfRange | Code::Unimplemented) =>
-            {
-                Ok(None)
-            }
+            Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => Ok(None),
+            // A time that a member's slow clock calls the future may well have a mark.
+            Err(error) if error.server_kind() == Some(ServerErrorKind::NoTimeMark) => Ok(None),
             found => Ok(Some(found?.revision)),
         },
         Target::Latest | Target::Position(_) => Ok(None),
