@@ -68,10 +68,10 @@ impl Claim<'_> {
         let is_later = |it: &Catalog| it.id() != parent.timeline && it.role >= Role::Owner;
         if parent.revision < end || self.catalogs.iter().any(is_later) {
             crate::complain(
-                "Warning: the archive has later writes, which may have been copied back since a \
-                 restore printed this --to. Unless the new cluster owns the archive already, it \
-                 reports them until you confirm it with `quoinctl archive take-over`. To give \
-                 them up now, repeat this restore with the revision alone in --to.",
+                "Warning: the archive has later writes. That is expected if this member joins a \
+                 restored cluster that runs already. Otherwise they may have been copied back \
+                 since a restore printed this --to, and the new cluster reports them until you \
+                 confirm it with `quoinctl archive take-over`.",
             );
         }
         let ends = [(parent.timeline.clone(), parent.position())].into();
