@@ -13,6 +13,7 @@ use quoin_tests::{
 use serde_json::Value;
 use tonic::Code;
 
+use crate::client_tls::{command, finish};
 use crate::support::{put, put_request};
 
 fn quoinctl(line: &str) -> String {
@@ -98,6 +99,23 @@ async fn an_export_names_no_release_and_keeps_users_leases_and_a_pending_compact
         };
         let refusal = restored.kv(0).unwrap().range(compacted).await.unwrap_err();
         assert_eq!(refusal.code(), Code::OutOfRange);
+    }
+}
+
+#[tokio::test]
+async fn a_member_without_a_quorum_gives_its_data_and_says_that_writes_may_be_missing() {
+    let mut cluster = Cluster::start(Options::new(2)).await.unwrap();
+    cluster.kill(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    for (verb, expected) in [("snapshot save ", 0), ("export --to-etcd=", 1)] {
+        let (url, file) = (cluster.url(0), format!("{expected}.db"));
+        let mut command = command(&format!(
+            "--endpoints={url} --command-timeout=1s {verb}{file}"
+        ));
+        let (status, _, errors) = finish(command.current_dir(&folder), "");
+        assert_eq!(status, expected, "{errors}");
+        assert!(errors.contains("may lack some writes"), "{errors}");
+        assert!(folder.path().join(file).exists());
     }
 }
 

@@ -37,7 +37,7 @@ async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
         crate::complain("the export is plain text, although ETCDCTL_ENCRYPTION_KEY_FILE is set");
     }
     let part = part_of(&path);
-    download::save(flags, &part, None, None).await?;
+    let may_be_stale = download::save(flags, &part, None, None).await?.may_be_stale;
     aside(move || {
         // The open snapshot needs no name, so the system frees it however this process ends.
         let saved = EtcdFile::open(part.as_ref());
@@ -51,7 +51,11 @@ async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
             "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir \
              <new directory>\n"
         );
-        crate::output::write(text.as_bytes())
+        crate::output::write(text.as_bytes())?;
+        match may_be_stale {
+            true => Err(Failure::new(STATUS_ERROR, NOT_CURRENT)),
+            false => Ok(()),
+        }
     })
     .await
 }
@@ -105,3 +109,7 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
 /// The end of the log could not be applied, or there is none.
 const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because the member's log \
     is not whole; name its directory with --wal-dir if it is elsewhere, or export another member";
+
+/// The member has no quorum. A script would go on and stop the others.
+const NOT_CURRENT: &str = "acknowledged writes may be missing in the file; export a member that has \
+    a quorum. If there is none, `quoinctl recover` shows which directory has the most";

@@ -20,7 +20,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let key = crate::files::key(flags)?;
     let key_id = key.as_ref().map(KeyFile::id);
     let series_file = Some(flags.text("series-file")).filter(|it| !it.is_empty());
-    let version = save(flags, path, series_file, key).await?;
+    let version = save(flags, path, series_file, key).await?.version;
     if let Some(id) = key_id {
         // On stderr, because scripts read etcdctl's lines from stdout.
         crate::complain(&format!("The backup is sealed with key {id}."));

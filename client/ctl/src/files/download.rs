@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use futures_util::future::{OptionFuture, join_all};
 use quoin_base::atomic_file;
-use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::proto::etcdserverpb::{MemberListRequest, StatusRequest};
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
 use quoin_client::{Client, Error};
 use quoin_offline::{BackupWriter, KeyFile, Unfinished};
@@ -29,13 +29,20 @@ const HASH_BYTES: usize = 32;
 /// Bytes of one write to the file.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Returns the version that the server names.
+/// What is known of a snapshot that was saved.
+pub(crate) struct Saved {
+    /// As the server names it.
+    pub(crate) version: String,
+    /// The member did not confirm that it has all of its cluster's acknowledged writes.
+    pub(crate) may_be_stale: bool,
+}
+
 pub(crate) async fn save(
     flags: Flags<'_>,
     path: &str,
     series_file: Option<&str>,
     key: Option<KeyFile>,
-) -> Result<String, Failure> {
+) -> Result<Saved, Failure> {
     connect::printer(flags)?;
     let client = connect::client(flags, Patience::Endless).await;
     let client = client.map_err(|failure| match failure.status {
@@ -43,10 +50,7 @@ pub(crate) async fn save(
         _ => failure,
     })?;
     let client = match flags.is_given("endpoints") {
-        true => {
-            warn_if_stale(&client).await;
-            client
-        }
+        true => client,
         false => freshest_member(flags, client).await?,
     };
     let endpoints: Vec<&str> = client.endpoints().collect();
@@ -57,10 +61,17 @@ pub(crate) async fn save(
         );
         return Err(Failure::new(STATUS_INTERRUPTED, text));
     };
+    let may_be_stale = !warn_if_copy(&client).await && !confirm_current(flags, &client).await?;
+    let saved = |version| Saved {
+        version,
+        may_be_stale,
+    };
     let path = Path::new(path);
     if stream_target::is_stream(path) {
         let out = stream_target::open(path).map_err(|error| file(path, &error))?;
-        return download(&client, endpoint, path, &out, key).await;
+        return download(&client, endpoint, path, &out, key)
+            .await
+            .map(saved);
     }
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
@@ -89,19 +100,36 @@ pub(crate) async fn save(
         }
     }
     log::json("saved", &[("path", json!(path.display().to_string()))]);
-    Ok(version)
+    Ok(saved(version))
 }
 
 /// A scheduled job goes on saving a cluster that has lost its role. etcd does not know the call.
-async fn warn_if_stale(client: &Client) {
+async fn warn_if_copy(client: &Client) -> bool {
     let asked = client.move_status(MoveStatusRequest {});
     let answer = tokio::time::timeout(client.config().dial_timeout, asked).await;
-    if matches!(answer, Ok(Ok(status)) if may_lag(&status)) {
+    let is_copy = matches!(answer, Ok(Ok(status)) if may_lag(&status));
+    if is_copy {
         crate::complain(
             "Warning: another cluster takes the writes, and the snapshot may lack some; see \
              `quoinctl move status`",
         );
     }
+    is_copy
+}
+
+/// A member serves its snapshot also when it lags or is cut off. After a linearizable call it has
+/// every write that was acknowledged before, and this one needs no permission on a key.
+async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Failure> {
+    let asked = client.member_list(MemberListRequest { linearizable: true });
+    let answer = tokio::time::timeout(flags.global_duration("command-timeout")?, asked).await;
+    let is_current = answer.is_ok_and(|it| !it.is_err_and(|error| is_outage(&error)));
+    if !is_current {
+        crate::complain(
+            "Warning: the member did not confirm its state with a quorum, so the snapshot may lack \
+             some writes; see `quoinctl status`",
+        );
+    }
+    Ok(is_current)
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
