@@ -12,7 +12,7 @@ use quoin_store::backend::MOVE_NOTE_ID;
 use crate::error::Result;
 use crate::member::Local;
 
-/// The number of each kind is stored. 14 is [`quoin_state::replica::Survivor`].
+/// The number of each kind is stored. 14 is [`quoin_state::replica::SurvivorNote`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
     /// A revision at which the store had all of the source's keys.

@@ -17,7 +17,7 @@ use quoin_state::{
     lease,
     moving::Moving,
     proposal::Registry,
-    replica::Survivor,
+    replica::SurvivorNote,
 };
 use quoin_store::{
     backend::{self, ARCHIVE_ROW, Backend, EngineKind, Table},
@@ -174,7 +174,7 @@ impl State {
 
     /// Makes a follower's next promotion skip one that this state may have missed.
     pub(crate) fn defer_bump(&mut self) {
-        if let Some(note) = Survivor::next_note(&self.moving.mark(), &self.cluster) {
+        if let Some(note) = SurvivorNote::next(&self.moving.mark(), &self.cluster) {
             let ((key, value), mut tx) = (member_row(&note), self.store.write());
             tx.put_row(Table::Members, &key, &value);
             self.last.index += 1;

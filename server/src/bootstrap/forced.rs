@@ -11,7 +11,7 @@ use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_duties::Publisher;
 use quoin_offline::identity::Ids;
 use quoin_raft::{LogStore, Origin};
-use quoin_state::replica::{self, Replica};
+use quoin_state::replica::{Replica, SurvivorNote};
 use tokio_util::sync::CancellationToken;
 
 use super::managed::{Directory, cleanup};
@@ -257,7 +257,7 @@ async fn defer_bump(publisher: &Publisher) {
     // The log may change the phase.
     publisher.catch_up().await;
     let member = &publisher.0;
-    if let Some(note) = replica::Survivor::next_note(&member.moving.mark(), &member.cluster) {
+    if let Some(note) = SurvivorNote::next(&member.moving.mark(), &member.cluster) {
         publisher.publish(&note).await;
     }
 }

@@ -1,5 +1,7 @@
 //! The only survivor of a cluster has missed the moment at which that began to take writes.
 
+use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quoin_proto::etcdserverpb::{AlarmRequest, alarm_request::AlarmAction};
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
@@ -100,13 +102,12 @@ async fn a_target_that_has_missed_its_cutover_says_so_and_refuses_a_second() {
     ctl(&quoin, "move cut --yes").unwrap_err();
 }
 
-#[tokio::test]
-async fn a_target_that_is_forced_during_its_cutover_leaves_the_fence() {
-    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+/// Kills the target when its cutover has fenced etcd.
+async fn die_before_opening(quoin: &mut Cluster) {
     quoin.terminate(0).await.unwrap();
     let armed = [("QUOIN_FAILPOINTS", "move-before-open=pause".into())];
     quoin.start_member_with(0, &armed).unwrap();
-    eventually(&quoin, "move status", "seen current").await;
+    eventually(quoin, "move status", "seen current").await;
     let line = format!("--endpoints={} move cut --yes --force", quoin.url(0));
     let mut cut = command(&line).spawn().unwrap();
     let process = quoin.process(0).unwrap();
@@ -115,6 +116,32 @@ async fn a_target_that_is_forced_during_its_cutover_leaves_the_fence() {
     cut.kill().unwrap();
     cut.wait().unwrap();
     quoin.kill_all().unwrap();
+}
+
+#[tokio::test]
+async fn a_target_that_was_forced_lifts_a_late_fence_of_its_own_cutover() {
+    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    restart(&mut quoin, &[FORCE]).await;
+    quoin.set_flags(0, &[]).unwrap();
+    die_before_opening(&mut quoin).await;
+    let list = AlarmRequest::default();
+    let mut alarms = MaintenanceClient::new(etcd.channel(0).unwrap());
+    let fence = alarms.alarm(list).await.unwrap().into_inner().alarms[0];
+    quoin.start_all().unwrap();
+    eventually(&quoin, "move abort", "has no fence of its own").await;
+    let late = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: fence.member_id,
+        alarm: fence.alarm,
+    };
+    alarms.alarm(late).await.unwrap();
+    eventually(&etcd, "put kept 3", "OK").await;
+}
+
+#[tokio::test]
+async fn a_target_that_is_forced_during_its_cutover_leaves_the_fence() {
+    let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    die_before_opening(&mut quoin).await;
     // The lost members may have committed the next entry, and taken writes.
     quoin.set_flags(0, &[FORCE]).unwrap();
     quoin.start_all().unwrap();

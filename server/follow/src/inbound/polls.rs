@@ -7,8 +7,9 @@ use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
+use quoin_state::moving::{MoveMark, Rows};
+use quoin_state::replica::SurvivorNote;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
-use quoin_state::{moving::Rows, replica::Survivor};
 use quoin_store::mvcc::change_set::Row;
 
 use super::lease_order::LeaseOrder;
@@ -160,14 +161,18 @@ pub(super) async fn note_missed_cut(session: &Session, others: &[AlarmMember]) -
     let mark = session.mark();
     let has_missed = others.iter().any(|it| Fence::of(&mark).is_kin(it));
     if has_missed
-        && Survivor::read(&mark, &session.cluster).is_none()
-        && let Some(note) = Survivor::next_note(&mark, &session.cluster)
+        && !may_have_missed_cut(session, &mark)
+        && let Some(note) = SurvivorNote::next(&mark, &session.cluster)
     {
         // A leader that was replaced sees its successor's fence.
         session.confirm().await?;
         Box::pin(session.proposer.propose(Request::MemberAttributes(note))).await?;
     }
     Ok(has_missed)
+}
+
+fn may_have_missed_cut(session: &Session, mark: &MoveMark) -> bool {
+    SurvivorNote::read(mark, &session.cluster).is_some_and(|it| it.may_have_missed_cut)
 }
 
 /// Lifts the fences from before the committed `Following`. Their calls can reach etcd at any time.
@@ -179,7 +184,7 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<Alarm
     }
     let etcd = session.link()?.shared().await?;
     let (mut abandoned, mut others) = Fence::of(&mark).sort_alarms(&etcd).await?;
-    if Survivor::read(&mark, &session.cluster).is_some_and(|it| it.may_have_missed_cut) {
+    if may_have_missed_cut(session, &mark) {
         // An open etcd would give the revisions of that cutover's lost writes to other ones.
         others.append(&mut abandoned);
     }

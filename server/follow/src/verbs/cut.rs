@@ -10,10 +10,11 @@ use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{
     MovePhase, MoveStatusResponse, SourceKind, finding::Kind, move_request,
 };
+use quoin_proto::quoinpb::command::Request;
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
-use quoin_state::replica::Survivor;
+use quoin_state::replica::SurvivorNote;
 use tokio::time::{Instant, sleep};
 
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
@@ -216,6 +217,10 @@ impl Verb {
             // Beside NOSPACE, the fence of a cut that falls back could not be lifted.
             let fence = Fence::of(&session.mark());
             fence::refuse_others(&fence.sort_alarms(&following.source).await?.1)?;
+            // The poll above has failed if etcd had the fence of a missed cutover.
+            if let Some(note) = SurvivorNote::before_cut(&session.mark(), &session.cluster) {
+                Box::pin(session.proposer.propose(Request::MemberAttributes(note))).await?;
+            }
         }
         catch_up(&following).await?;
         step(|| {
@@ -322,7 +327,8 @@ impl Verb {
             return Err(Error::Superseded);
         }
         let mark = self.local.mark();
-        if mark.is_of_etcd() && Survivor::read(&mark, &self.local.cluster).is_some() {
+        let note = SurvivorNote::read(&mark, &self.local.cluster);
+        if mark.is_of_etcd() && note.is_some_and(|it| it.may_have_missed_cut) {
             let alarms = fence::alarms(&*self.local.link()?.shared().await?).await?;
             if alarms.iter().any(|it| Fence::of(&mark).is_kin(it)) {
                 return Err(Error::MissedCut);

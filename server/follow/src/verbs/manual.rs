@@ -4,7 +4,7 @@ use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
 use quoin_state::cluster::{ArchiveMark, archive_note, archive_note::Standing};
 use quoin_state::moving::{MoveStep, PROMOTION_BUMP, PROMOTION_BUMP_MAX};
-use quoin_state::replica::Survivor;
+use quoin_state::replica::SurvivorNote;
 use quoin_store::etcd_file::Provenance;
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
@@ -209,7 +209,7 @@ impl Verb {
 
     /// The bump that a forced start or a recovery has left to a promotion.
     pub(super) fn note_survivor(&mut self, kind: Kind, advice: &str) -> Option<u32> {
-        let bump = Survivor::read(&self.local.mark(), &self.local.cluster)?.bump;
+        let bump = SurvivorNote::read(&self.local.mark(), &self.local.cluster)?.bump;
         let text = format!(
             "this cluster has returned from members that may have missed a promotion or a \
              cutover, and the writes since. Clients may know their revisions, so {advice}"

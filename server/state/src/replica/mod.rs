@@ -16,7 +16,7 @@ use crate::apply::{CompactionWatch, State};
 use crate::cluster::Feature;
 use crate::proposal::{Applied, LeaderView, Proposer, ReadGate};
 pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
-pub use survivor::Survivor;
+pub use survivor::SurvivorNote;
 pub use terms::{Phases, TaskResult, Terms};
 
 /// The parts of a running member. Cheap to clone, and dereferences to its [`State`].
