@@ -380,7 +380,10 @@ async fn a_replaced_cluster_whose_clock_is_ahead_does_not_contest_a_restore_to_i
 async fn a_member_whose_clock_is_behind_does_not_give_the_present_for_a_past_time() {
     let site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put a 2"]).await;
-    marked_time(&site.cluster).await;
+    let marked = marked_time(&site.cluster).await;
+    let marked = DateTime::parse_from_rfc3339(&marked)
+        .unwrap()
+        .timestamp_millis();
     let later = DateTime::from_timestamp_millis(now()).unwrap().to_rfc3339();
     shift_clock(&site, -1);
     let client = Client::new(Config::new(site.cluster.urls())).unwrap();
@@ -397,4 +400,13 @@ async fn a_member_whose_clock_is_behind_does_not_give_the_present_for_a_past_tim
     // The archive's end is no answer either, because it may lack writes from before that time.
     let revert = format!("revert a --archive=archive --yes --to={later}");
     site.says(&revert, 1, "that time is in the future");
+
+    // The member's clock now shows 4 s before the mark, so half a second before it is its present.
+    let control = site.cluster.control(0).unwrap();
+    control
+        .shift_clock((marked - 4000 - now()) * 1_000_000)
+        .unwrap();
+    let time = marked - 500;
+    let found = client.revision_at(RevisionAtRequest { time }).await;
+    assert_ne!(found.ok().map(|it| it.revision), Some(2));
 }

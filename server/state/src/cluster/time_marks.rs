@@ -140,15 +140,15 @@ impl Timeline {
         self.0
     }
 
-    /// Whether the leader's clock had clearly passed `time` at its last mark. A mark from an unset
-    /// clock proves nothing.
-    pub fn has_passed(&self, time: i64) -> bool {
+    /// The milliseconds by which the leader's clock had passed `time` at its last mark, if it had.
+    /// A mark from an unset clock proves nothing.
+    pub fn lead_over(&self, time: i64) -> Option<i64> {
         let last = self
             .0
             .iter()
             .max_by_key(|mark| (mark.position(), mark.time));
         let lead = last.map_or(0, |mark| mark.time.saturating_sub(time));
-        (RINGS[0].0..wall_time::ERROR_MAX).contains(&lead)
+        (1..wall_time::ERROR_MAX).contains(&lead).then_some(lead)
     }
 
     /// The highest position that is marked.

@@ -164,15 +164,15 @@ impl QuoinService {
         }
         context.linearize().await?;
         let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
-        let mark = match time >= asked {
-            // This member's clock is behind the leader's, so the present is no answer.
-            true if timeline.has_passed(time) => return Err(status::clock_behind(asked)),
-            true => Some(TimeMark {
+        let mark = match (time >= asked, timeline.lead_over(time)) {
+            // This member's clock is clearly behind the leader's, and so may be the caller's.
+            (true, Some(1000..)) => return Err(status::clock_behind(asked)),
+            (true, None) => Some(TimeMark {
                 revision,
                 index: 0,
                 time,
             }),
-            false => timeline.at(time).map_err(status::ambiguous_time)?,
+            _ => timeline.at(time).map_err(status::ambiguous_time)?,
         };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);
         let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
