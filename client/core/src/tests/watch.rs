@@ -224,6 +224,19 @@ async fn a_watcher_that_requires_a_leader_outlasts_an_election_but_not_its_loss(
 }
 
 #[tokio::test]
+async fn a_new_watcher_that_requires_a_leader_asks_again_during_a_handover() {
+    let (cluster, _members, client) = members(1).await;
+    let mut config = client.config().clone();
+    config.require_leader = true;
+    let client = Client::new(config).unwrap();
+    client.get("k").await.unwrap();
+    cluster.state.lock().unwrap().refusal = Some(Status::unavailable("etcdserver: no leader"));
+    let mut watcher = client.watch("k").await.unwrap();
+    let revision = cluster.put("k", "v");
+    assert_eq!(revisions(&mut watcher, 1).await, [revision]);
+}
+
+#[tokio::test]
 async fn progress_is_reported_when_asked_for() {
     let (cluster, _members, client) = members(1).await;
     let mut watcher = client.watch("k").await.unwrap();

@@ -23,6 +23,9 @@ use crate::error::{Error, ServerErrorKind};
 use crate::retry::LEADER_WAIT;
 use crate::{Client, Get};
 
+/// A new watcher that requires a leader outlasts a handover, though not an election.
+const HANDOVER_WAIT: Duration = Duration::from_millis(500);
+
 /// Owned by the spawned future.
 #[derive(Debug)]
 pub(crate) struct Task {
@@ -92,7 +95,7 @@ impl Task {
             created: Some(created),
             renewals_count: 0,
             failures_count: 0,
-            leader_due: Some(Instant::now()),
+            leader_due: Some(Instant::now() + HANDOVER_WAIT),
             mark: None,
             may_cross,
             sample: None,
