@@ -117,6 +117,12 @@ async fn a_member_without_a_quorum_gives_its_data_and_says_that_writes_may_be_mi
         assert!(errors.contains("may lack some writes"), "{errors}");
         assert!(folder.path().join(file).exists());
     }
+    cluster.kill(0).unwrap();
+    let data = cluster.member(1).unwrap().data.display();
+    let mut command = command(&format!("export --data-dir={data} --to-etcd=stopped.db"));
+    let (status, _, errors) = finish(command.current_dir(&folder), "");
+    assert_eq!(status, 0, "{errors}");
+    assert!(errors.contains("recover --plan"), "{errors}");
 }
 
 #[tokio::test]

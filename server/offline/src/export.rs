@@ -54,6 +54,12 @@ impl StateExport {
         })
     }
 
+    /// The voters that the member knew of. Unless it was the only one, they may have later writes.
+    pub fn voters_count(&self) -> usize {
+        let members = self.state.members();
+        members.iter().filter(|it| !it.is_learner).count()
+    }
+
     /// Writes the image and its SHA-256; returns their length. Blocks.
     ///
     /// # Errors

@@ -80,6 +80,12 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         for damage in &state.damage {
             crate::complain(&format!("damaged: {damage}"));
         }
+        if state.voters_count() > 1 {
+            crate::complain(
+                "Warning: this member lacks what the others wrote after it had stopped or left. \
+                 Export the directory that `quoinctl recover --plan DIR...` finds freshest",
+            );
+        }
         let bytes = write(&path, None, |out| {
             state.write_portable(out).map_err(|error| failure(&error))
         })?;
