@@ -102,9 +102,8 @@ async fn an_idle_cluster_reports_that_its_storage_is_gone() {
 
 #[tokio::test]
 async fn an_idle_cluster_reports_a_lost_segment_that_it_cannot_upload_again() {
-    let mut site = Site::start(Options::new(1)).await;
+    let mut site = Site::start(Options::new(1).flags(["--archive-check-interval=0"])).await;
     site.write(&["put a 2"]).await;
-    wait_gauge(&site.cluster, CHECKED_AT, |it| it > 0).await;
     let arm = async |site: &Site, action| {
         let (member, path) = (
             site.cluster.member(0),
