@@ -268,3 +268,14 @@ async fn status_reports_the_quota_as_etcd_does() {
         assert_eq!(cluster.status(0).await.unwrap().db_size_quota, expected);
     }
 }
+
+#[tokio::test]
+async fn a_member_warns_of_a_volume_that_is_smaller_than_its_quota() {
+    for (quota, is_warned) in [(1_i64 << 60, true), (1 << 24, false), (-1, false)] {
+        let flag = format!("--quota-backend-bytes={quota}");
+        let cluster = Cluster::start(Options::new(1).flags([flag])).await.unwrap();
+        crate::managed::wait_logged(&cluster, "ready to serve client requests").await;
+        let log = &cluster.logs()[0].1;
+        assert_eq!(log.contains("smaller than the quota"), is_warned, "{log}");
+    }
+}
