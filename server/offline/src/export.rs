@@ -54,10 +54,14 @@ impl StateExport {
         })
     }
 
-    /// The voters that the member knew of. Unless it was the only one, they may have later writes.
-    pub fn voters_count(&self) -> usize {
-        let members = self.state.members();
-        members.iter().filter(|it| !it.is_learner).count()
+    /// Whether its cluster had other members, which may have later writes.
+    pub fn has_peers(&self) -> bool {
+        self.state.members().len() > 1
+    }
+
+    /// Whether another cluster took the writes, or was about to.
+    pub fn is_copy(&self) -> bool {
+        self.state.shares_revisions()
     }
 
     /// Writes the image and its SHA-256; returns their length. Blocks.

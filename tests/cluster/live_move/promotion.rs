@@ -209,6 +209,8 @@ async fn restore_and_promote(is_restored_first: bool) {
     let (url, folder) = (source.url(0), archive.path().display());
     let line = format!("--endpoints={url} snapshot save {folder}/saved.db");
     assert!(finish(&mut command(&line), "").2.contains("may lack some"));
+    let line = format!("--endpoints={url} export --to-etcd={folder}/exported.db");
+    assert_eq!(finish(&mut command(&line), "").0, 1);
     if !is_restored_first {
         problem(&standby, "watches miss writes here").await;
         source.kill_all().unwrap();

@@ -80,7 +80,9 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         for damage in &state.damage {
             crate::complain(&format!("damaged: {damage}"));
         }
-        if state.voters_count() > 1 {
+        if state.is_copy() {
+            crate::complain("Warning: another cluster took the writes, so the file may lack some");
+        } else if state.has_peers() {
             crate::complain(
                 "Warning: this member lacks what the others wrote after it had stopped or left. \
                  Export the directory that `quoinctl recover --plan DIR...` finds freshest",
@@ -116,6 +118,6 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
 const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because the member's log \
     is not whole; name its directory with --wal-dir if it is elsewhere, or export another member";
 
-/// The member has no quorum. A script would go on and stop the others.
-const NOT_CURRENT: &str = "acknowledged writes may be missing in the file; export a member that has \
-    a quorum. If there is none, `quoinctl recover` shows which directory has the most";
+/// Not for stderr alone either: a script would go on and stop the members that have them.
+const NOT_CURRENT: &str = "acknowledged writes may be missing in the file; if there is one, export \
+    a voter that has a quorum, in the cluster that takes the writes";

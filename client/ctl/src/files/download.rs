@@ -7,12 +7,13 @@ use std::time::Instant;
 
 use futures_util::future::{OptionFuture, join_all};
 use quoin_base::atomic_file;
-use quoin_client::proto::etcdserverpb::{MemberListRequest, StatusRequest};
+use quoin_client::proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
 use quoin_client::{Client, Error};
 use quoin_offline::{BackupWriter, KeyFile, Unfinished};
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use tokio::time::timeout;
 
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe, is_outage};
@@ -61,7 +62,7 @@ pub(crate) async fn save(
         );
         return Err(Failure::new(STATUS_INTERRUPTED, text));
     };
-    let may_be_stale = !warn_if_copy(&client).await && !confirm_current(flags, &client).await?;
+    let may_be_stale = !confirm_current(flags, &client).await?;
     let saved = |version| Saved {
         version,
         may_be_stale,
@@ -103,33 +104,31 @@ pub(crate) async fn save(
     Ok(saved(version))
 }
 
-/// A scheduled job goes on saving a cluster that has lost its role. etcd does not know the call.
-async fn warn_if_copy(client: &Client) -> bool {
-    let asked = client.move_status(MoveStatusRequest {});
-    let answer = tokio::time::timeout(client.config().dial_timeout, asked).await;
-    let is_copy = matches!(answer, Ok(Ok(status)) if may_lag(&status));
-    if is_copy {
-        crate::complain(
-            "Warning: another cluster takes the writes, and the snapshot may lack some; see \
-             `quoinctl move status`",
-        );
-    }
-    is_copy
+/// Whether the member is known to have every write that was acknowledged before; warns if not. It
+/// serves its snapshot also when it lags, is cut off, or its cluster has lost its role.
+async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Failure> {
+    // This waits for a member that is down, as the download would.
+    let status = client.status(StatusRequest {}).await;
+    let limit = flags.global_duration("command-timeout")?;
+    // etcd does not know this call.
+    let moving = timeout(limit, client.move_status(MoveStatusRequest {})).await;
+    let problem = if status.is_ok_and(|it| is_fenced(&it)) {
+        "the member has the alarm CORRUPT, which is also the fence of a migrated etcd"
+    } else if matches!(moving, Ok(Ok(status)) if may_lag(&status)) {
+        "another cluster takes the writes (see `quoinctl move status`)"
+    } else if let Ok(Ok(_)) = timeout(limit, client.get("health")).await {
+        return Ok(true);
+    } else {
+        "the member answers no linearizable read (see `quoinctl status`)"
+    };
+    crate::complain(&format!(
+        "Warning: {problem}, so the snapshot may lack some writes"
+    ));
+    Ok(false)
 }
 
-/// A member serves its snapshot also when it lags or is cut off. After a linearizable call it has
-/// every write that was acknowledged before, and this one needs no permission on a key.
-async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Failure> {
-    let asked = client.member_list(MemberListRequest { linearizable: true });
-    let answer = tokio::time::timeout(flags.global_duration("command-timeout")?, asked).await;
-    let is_current = answer.is_ok_and(|it| !it.is_err_and(|error| is_outage(&error)));
-    if !is_current {
-        crate::complain(
-            "Warning: the member did not confirm its state with a quorum, so the snapshot may lack \
-             some writes; see `quoinctl status`",
-        );
-    }
-    Ok(is_current)
+fn is_fenced(status: &StatusResponse) -> bool {
+    status.errors.iter().any(|it| it.contains("alarm:CORRUPT"))
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
@@ -142,17 +141,14 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
     let limit = flags.global_duration("dial-timeout")?;
     let ask = async |endpoint: &str| {
         let member = client.with_endpoints([endpoint]).ok()?;
-        let status = tokio::time::timeout(limit, member.status(StatusRequest {}));
+        let status = timeout(limit, member.status(StatusRequest {}));
         let status = status.await.ok()?.ok().filter(|it| !it.is_learner)?;
-        let moving = tokio::time::timeout(limit, member.move_status(MoveStatusRequest {}));
+        let moving = timeout(limit, member.move_status(MoveStatusRequest {}));
         let is_current = status.leader != 0
             && moving.await.is_ok_and(|moving| match moving {
                 Ok(moving) => !may_lag(&moving),
-                // etcd and earlier releases do not have the call. This alarm is etcd's fence.
-                Err(error) => {
-                    !is_outage(&error)
-                        && !status.errors.iter().any(|it| it.contains("alarm:CORRUPT"))
-                }
+                // etcd and earlier releases do not have the call.
+                Err(error) => !is_outage(&error) && !is_fenced(&status),
             });
         Some((member.clone(), status.header?, status, is_current))
     };
@@ -173,15 +169,10 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
                 status.raft_applied_index,
             )
         });
-    let Some((member, .., is_current)) = freshest else {
+    let Some((member, ..)) = freshest else {
         let text = "no voting member answers; `quoinctl endpoint health` says why";
         return Err(Failure::new(STATUS_INTERRUPTED, text));
     };
-    if !is_current {
-        crate::complain(
-            "Warning: no endpoint has a leader and takes the writes; the snapshot may lack some",
-        );
-    }
     Ok(member.clone())
 }
 
