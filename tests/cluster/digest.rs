@@ -578,3 +578,12 @@ async fn founders_that_call_each_other_by_different_names_agree() {
     names.sort();
     assert_eq!(names, ["m0", "m1", "m2"]);
 }
+
+#[tokio::test]
+async fn the_repair_of_a_member_that_is_down_says_so() {
+    let mut cluster = Cluster::start(Options::new(2)).await.unwrap();
+    let member_id = cluster.status(1).await.unwrap().header.unwrap().member_id;
+    cluster.kill(1).unwrap();
+    let refused = repair(&cluster, member_id).unwrap_err();
+    assert!(refused.contains("does not answer at"), "{refused}");
+}

@@ -2,14 +2,14 @@
 
 use quoin_client::proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
+    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, StatusRequest,
 };
 use quoin_client::proto::quoinrepairpb::RepairRequest;
 use quoin_client::{Client, Error};
 
 use crate::arguments::{member_id, serializable};
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_ERROR};
+use crate::failure::{Failure, STATUS_ERROR, is_outage};
 use crate::flags::Flags;
 use crate::member_name::resolve;
 use crate::output::{Format, Reply, quote};
@@ -115,6 +115,17 @@ async fn repair(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let cluster_id = list.header.unwrap_or_default().cluster_id;
     let client = at_own_urls(&client, &member.client_urls, cluster_id).await?;
+    // The repair has no time limit, and would wait in silence for a member that is down.
+    let limit = flags.global_duration("command-timeout")?;
+    let reached = client.with_timeout(limit).status(StatusRequest {}).await;
+    if reached.is_err_and(|error| is_outage(&error)) {
+        let text = format!(
+            "member {member_id:x} does not answer at {}; start it, or replace it if its log says \
+             that it cannot start",
+            member.client_urls.join(",")
+        );
+        return Err(Failure::new(STATUS_ERROR, text));
+    }
     let reply = client.repair(RepairRequest { member_id }).await?;
     let text = format!(
         "Member {member_id:x} repaired: its state had differed since log index {}, and is equal to \
