@@ -217,7 +217,8 @@ fn next_when_open(local: &Local, mark: &MoveMark, has_problem: bool) -> &'static
         _ if has_source && mark.stray_revision != 0 => {
             "save any writes that only etcd has; then stop etcd, and remove --follow. If these \
              volumes are from before a `quoinctl move back`, save this cluster's snapshot and stop \
-             it instead, and run `etcdctl alarm disarm`"
+             it instead, run `etcdctl alarm disarm`, and restart the clients, which may know \
+             revisions of a later cutover"
         }
         SourceKind::Etcd if has_source && (mark.is_halted || Note::Difference.is_set(local)) => {
             "save etcd's snapshot, or what only etcd has; then stop etcd, and remove --follow"
