@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quoin_tests::{cluster::Cluster, cluster::Options, http, wait};
+use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, production, start_and_write};
@@ -104,19 +104,11 @@ async fn an_idle_cluster_reports_that_its_storage_is_gone() {
 async fn an_idle_cluster_reports_a_lost_segment_that_it_cannot_upload_again() {
     let mut site = Site::start(Options::new(1).flags(["--archive-check-interval=0"])).await;
     site.write(&["put a 2"]).await;
-    let arm = async |site: &Site, action| {
-        let (member, path) = (
-            site.cluster.member(0),
-            "/debug/failpoints/archive-before-object",
-        );
-        let reply = http::send_to(member.unwrap(), "PUT", path, action).await;
-        assert_eq!(reply.unwrap().0, 204);
-    };
-    arm(&site, "error(read-only)").await;
+    site.arm("archive-before-object", "error(read-only)").await;
     fs::remove_file(site.objects("seg").pop().unwrap()).unwrap();
     site.wait_logged("cannot archive").await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
-    arm(&site, "off").await;
+    site.arm("archive-before-object", "off").await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
     assert_eq!(site.json("archive extract archive a.db")["revision"], 2);
 }

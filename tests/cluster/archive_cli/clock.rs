@@ -353,6 +353,32 @@ async fn no_time_silently_lacks_the_writes_of_a_clock_that_was_ahead() {
 }
 
 #[tokio::test]
+async fn a_revert_hears_of_a_corrected_clock_before_the_archive_does() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put a 2"]).await;
+    shift_clock(&site, 10);
+    site.write(&["put a ahead"]).await;
+    let client = Client::new(Config::new(site.cluster.urls())).unwrap();
+    let marked = wait::until("the mark", wait::DEADLINE, async || {
+        let time = now() + 600_000 - 10;
+        let mark = client.revision_at(RevisionAtRequest { time }).await;
+        mark.ok().filter(|it| it.revision == 3).ok_or("none")
+    });
+    marked.await.unwrap();
+    site.arm("archive-before-object", "error(down)").await;
+    shift_clock(&site, 0);
+    site.run("put a good", 0);
+    let revert = "revert a --archive=archive --dry-run --to=0s";
+    let refused = wait::until("the refusal", wait::DEADLINE, async || {
+        let time = now() - 10;
+        let mark = client.revision_at(RevisionAtRequest { time }).await;
+        mark.err().ok_or("none")
+    });
+    refused.await.unwrap();
+    site.says(revert, 1, "clock");
+}
+
+#[tokio::test]
 async fn a_replaced_cluster_whose_clock_is_ahead_does_not_contest_a_restore_to_its_past() {
     let site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put who right", "put who mistake"]).await;

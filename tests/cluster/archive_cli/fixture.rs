@@ -73,6 +73,15 @@ impl Site {
         member.wait_output(text, wait::DEADLINE).await.unwrap();
     }
 
+    pub(super) async fn arm(&self, failpoint: &str, action: &str) {
+        let (member, path) = (
+            self.cluster.member(0),
+            format!("/debug/failpoints/{failpoint}"),
+        );
+        let reply = quoin_tests::http::send_to(member.unwrap(), "PUT", &path, action).await;
+        assert_eq!(reply.unwrap().0, 204);
+    }
+
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }

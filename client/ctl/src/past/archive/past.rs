@@ -124,6 +124,14 @@ impl ArchivedPast {
             Err(failure) => return Err(self.with_own_history(catalog, target, failure)),
             Ok(read) => read,
         };
+        // The cluster's marks show that a clock went back before the next upload does.
+        if self.is_current(catalog)
+            && self.source.timeline.is_none()
+            && let Err(error) = revision_in_cluster(client, target).await
+            && matches!(&error, Error::Server(it) if it.code == Code::FailedPrecondition)
+        {
+            return Err(error.into());
+        }
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain("That timeline is of another cluster, or from before a restore.");
