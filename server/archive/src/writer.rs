@@ -201,8 +201,13 @@ impl Output<'_> {
     fn finish(self) -> io::Result<Object> {
         (self.pace)()?;
         failpoint!("archive-before-object", |text| Err(io::Error::other(text)));
+        // The leader compares this with a listing, to notice an object that was cut short.
+        let bytes = self.upload.output_bytes(self.object.bytes);
         self.upload.into_inner()?.finish()?;
-        Ok(self.object)
+        Ok(Object {
+            bytes,
+            ..self.object
+        })
     }
 }
 

@@ -114,6 +114,21 @@ async fn an_idle_cluster_reports_a_lost_segment_that_it_cannot_upload_again() {
 }
 
 #[tokio::test]
+async fn the_leader_counts_encrypted_objects_as_a_listing_does() {
+    let site = Site::start(Options::new(1).encrypted()).await;
+    site.write(&[&format!("put a {}", "x".repeat(40_000)), "put a 3"])
+        .await;
+    let stored_bytes = || {
+        let objects = ["db", "seg"].into_iter().flat_map(|it| site.objects(it));
+        objects
+            .map(|it| fs::metadata(it).unwrap().len())
+            .sum::<u64>()
+    };
+    let is_equal = |counted: i64| counted.unsigned_abs() == stored_bytes();
+    wait_gauge(&site.cluster, "uploaded_bytes_total", is_equal).await;
+}
+
+#[tokio::test]
 async fn a_rejected_key_file_seals_nothing_and_turns_the_check_red() {
     let site = Site::start(Options::new(1).encrypted()).await;
     let right = site.present_key();

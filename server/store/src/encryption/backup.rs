@@ -67,6 +67,14 @@ impl<W: Write> BackupWriter<W> {
         })
     }
 
+    /// The size of the finished output, if `plain_bytes` are written in all.
+    #[doc(hidden)]
+    pub fn output_bytes(&self, plain_bytes: u64) -> u64 {
+        let tags_bytes = (plain_bytes / CHUNK_BYTES as u64 + 1) * TAG_BYTES as u64;
+        let added_bytes = self.key.as_ref().map(|_| HEADER_BYTES as u64 + tags_bytes);
+        plain_bytes + added_bytes.unwrap_or(0)
+    }
+
     /// Writes the last chunk, which may be empty, and flushes.
     ///
     /// # Errors
