@@ -122,6 +122,7 @@ async fn die_before_opening(quoin: &mut Cluster) {
 async fn a_target_that_was_forced_lifts_a_late_fence_of_its_own_cutover() {
     let (etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
     restart(&mut quoin, &[FORCE]).await;
+    eventually(&quoin, "move status", "restart the clients that watch").await;
     quoin.set_flags(0, &[]).unwrap();
     die_before_opening(&mut quoin).await;
     let list = AlarmRequest::default();
