@@ -38,7 +38,17 @@ pub(super) async fn send(
             }
         })?;
         if reply.put + reply.deleted > 0 {
-            before = before.or(reply.header.map(|it| it.revision - 1));
+            if before.is_none()
+                && let Some(revision) = reply.header.map(|it| it.revision - 1)
+            {
+                before = Some(revision);
+                if done_count + 1 < parts_count {
+                    crate::complain(&format!(
+                        "If you interrupt this, the parts that were made stay; --to={revision} \
+                         undoes them."
+                    ));
+                }
+            }
             sum.header = reply.header;
         }
         sum.put += reply.put;
