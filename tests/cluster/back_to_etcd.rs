@@ -126,6 +126,26 @@ async fn a_member_without_a_quorum_gives_its_data_and_says_that_writes_may_be_mi
 }
 
 #[tokio::test]
+async fn the_status_of_a_snapshot_fails_if_its_restore_would() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    put(&cluster, 0, "key", "precious").await;
+    let (url, folder) = (cluster.url(0), tempfile::tempdir().unwrap());
+    let path = folder.path().join("saved.db");
+    let status = format!("snapshot status {}", path.display());
+    quoinctl(&format!(
+        "--endpoints={url} snapshot save {}",
+        path.display()
+    ));
+    quoinctl(&status);
+    let mut bytes = fs::read(&path).unwrap();
+    let value = bytes.windows(8).position(|it| it == b"precious").unwrap();
+    bytes[value] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let (code, _, errors) = finish(&mut command(&status), "");
+    assert!(code == 1 && errors.contains("sha256"), "{errors}");
+}
+
+#[tokio::test]
 async fn a_command_line_of_an_older_etcd_starts_a_member_with_one_warning() {
     let options = Options::new(1).variable("ETCD_ENABLE_V2", "true").flags([
         "--experimental-initial-corrupt-check=true",

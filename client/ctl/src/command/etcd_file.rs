@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use quoin_offline::{HashCheck, etcd_file_status};
+use quoin_offline::{EtcdFile, HashCheck, etcd_file_status};
 
 use crate::failure::Failure;
 use crate::files::new_member::Target;
@@ -19,7 +19,14 @@ pub(super) async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let key = crate::files::key(flags)?;
     aside(move || {
         let status = etcd_file_status(&path, key.as_ref()).map_err(|error| failure(&error))?;
-        printer.print(&Reply::FileStatus(status))
+        printer.print(&Reply::FileStatus(status))?;
+        // etcdutl passes a file here that its restore refuses.
+        let verified =
+            EtcdFile::open_with(&path, key.as_ref()).and_then(|file| match file.has_hash() {
+                true => file.verify_hash(),
+                false => Ok(()),
+            });
+        verified.map_err(|error| failure(&error))
     })
     .await
 }
