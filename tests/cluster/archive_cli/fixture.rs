@@ -78,7 +78,7 @@ impl Site {
             self.cluster.member(0),
             format!("/debug/failpoints/{failpoint}"),
         );
-        let reply = quoin_tests::http::send_to(member.unwrap(), "PUT", &path, action).await;
+        let reply = http::send_to(member.unwrap(), "PUT", &path, action).await;
         assert_eq!(reply.unwrap().0, 204);
     }
 
