@@ -62,17 +62,10 @@ pub(crate) async fn save(
         );
         return Err(Failure::new(STATUS_INTERRUPTED, text));
     };
-    let may_be_stale = !confirm_current(flags, &client).await?;
-    let saved = |version| Saved {
-        version,
-        may_be_stale,
-    };
     let path = Path::new(path);
     if stream_target::is_stream(path) {
         let out = stream_target::open(path).map_err(|error| file(path, &error))?;
-        return download(&client, endpoint, path, &out, key)
-            .await
-            .map(saved);
+        return download(flags, &client, endpoint, path, &out, key).await;
     }
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
@@ -82,7 +75,7 @@ pub(crate) async fn save(
     log::json("created temporary db file", &[("path", name)]);
     let series = series_file.map(|earlier| Series::begin(&client, Path::new(earlier)));
     let series = OptionFuture::from(series).await;
-    let version = download(&client, endpoint, &part, &out, key).await?;
+    let saved = download(flags, &client, endpoint, &part, &out, key).await?;
     let label = Path::new(".").join(path).with_added_extension("series");
     if series.is_some() {
         // It describes the file that is about to be replaced.
@@ -101,7 +94,7 @@ pub(crate) async fn save(
         }
     }
     log::json("saved", &[("path", json!(path.display().to_string()))]);
-    Ok(saved(version))
+    Ok(saved)
 }
 
 /// Whether the member is known to have every write that was acknowledged before; warns if not. It
@@ -185,12 +178,14 @@ fn may_lag(status: &MoveStatusResponse) -> bool {
 }
 
 async fn download(
+    flags: Flags<'_>,
     client: &Client,
     endpoint: &str,
     part: &Path,
     target: &File,
     key: Option<KeyFile>,
-) -> Result<String, Failure> {
+) -> Result<Saved, Failure> {
+    let may_be_stale = !confirm_current(flags, client).await?;
     let started = Instant::now();
     let mut snapshot = client.snapshot().await.map_err(stream)?;
     log::json("opened snapshot stream; downloading", &[]);
@@ -230,7 +225,10 @@ async fn download(
             ("etcd-version", json!(version)),
         ],
     );
-    Ok(version)
+    Ok(Saved {
+        version,
+        may_be_stale,
+    })
 }
 
 /// What was written, and the last bytes of it, which may be the hash.
