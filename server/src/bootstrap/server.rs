@@ -414,12 +414,18 @@ fn client_http(
 /// have waited for it.
 async fn catch_up(context: &Context) {
     let mut passed = pin!(context.gate.pass());
-    // It fails only where the member stops.
-    while timeout(context.limits.timeout, passed.as_mut())
-        .await
-        .is_err()
-    {
-        tracing::warn!("clients have to wait: no leader yet, or this member is still behind");
+    loop {
+        match timeout(context.limits.timeout, passed.as_mut()).await {
+            // The member was removed, or has failed. Its owner learns that from the node, and
+            // clients must not see its old state meanwhile.
+            Ok(Err(quoin_state::proposal::ReadError::Stopped)) => std::future::pending().await,
+            Ok(_) => return,
+            Err(_elapsed) => {
+                tracing::warn!(
+                    "clients have to wait: no leader yet, or this member is still behind"
+                );
+            }
+        }
     }
 }
 
