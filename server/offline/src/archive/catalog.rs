@@ -355,15 +355,23 @@ impl Catalog {
 
     /// The gaps and missing objects, oldest first.
     pub fn faults(&self) -> Vec<Fault> {
-        let holes = self
-            .spans()
-            .into_iter()
-            .filter_map(|span| self.fault_after(span.last.to));
+        let holes = self.spans().into_iter().filter_map(|span| {
+            let fault = self.fault_after(span.last.to)?;
+            let is_lost = matches!(fault, Fault::Missing(..));
+            (!is_lost || !self.has_expired(span.last.to)).then_some(fault)
+        });
         self.missing_start()
             .into_iter()
             .chain(holes)
             .chain(self.missing_head())
             .collect()
+    }
+
+    /// Whether expiry has passed `position`, and a base that it has kept is there. An upload that
+    /// timed out can land after that, and its base then has no segments.
+    fn has_expired(&self, position: Position) -> bool {
+        let start = self.head.as_ref().and_then(|head| head.start);
+        (self.bases.iter()).any(|base| position < base.to && Some(base.to) == start)
     }
 
     /// The reason why no segment continues from `reached`; `None` at the end of the timeline.

@@ -113,6 +113,20 @@ fn a_gap_of_the_cluster_is_told_from_missing_objects() {
 }
 
 #[test]
+fn a_base_that_lands_after_its_expiry_is_no_loss() {
+    let (mut source, [_late, expired @ ..]) = archive(false);
+    let kept = source.base();
+    source.head.start = Some(kept.to);
+    source.segment_until(9);
+    source.timeline.expire(&expired).unwrap();
+    let verified = source.verify();
+    assert_eq!(verified.faults, []);
+    assert!(verified.is_restorable);
+    inflict(&source, &source.timeline.name_of(&kept), Harm::Missing);
+    assert_eq!(source.catalog().faults(), [Fault::Missing(1, 7)]);
+}
+
+#[test]
 fn an_older_base_and_overlapping_segments_make_up_for_damage() {
     let (mut source, [_, first, ..]) = archive(false);
     let harmed = [source.base(), source.segments(first.to).unwrap()];

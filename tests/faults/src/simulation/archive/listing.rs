@@ -31,7 +31,9 @@ pub(super) fn check(truth: &Truth, catalog: &Catalog, horizon: i64, is_stale: bo
     {
         return Err(fault.into());
     }
-    for span in spans.iter().skip(1) {
+    // A base that lands after its expiry is followed by a hole, and that is no gap.
+    let start = catalog.head.as_ref().and_then(|head| head.start);
+    for span in spans.iter().skip(1).filter(|it| Some(it.first.to) > start) {
         // Until its first base is in the mark, a cluster reports no archive at all.
         let mark = &truth.around(span.first.to)?[1].mark;
         if !mark.is_in_gap && mark.archived.is_some() {
