@@ -237,3 +237,25 @@ async fn members_elect_and_renew_leases_while_every_sync_takes_most_of_an_electi
 const PUTS_MAX: usize = 2000;
 /// Nanoseconds of a year.
 const YEAR_NS: i64 = 31_557_600_000_000_000;
+
+#[tokio::test]
+async fn whichever_sync_of_a_start_fails_stops_the_member() {
+    let options = Options::new(1).interposed().encrypted();
+    let mut cluster = Cluster::start(options).await.unwrap();
+    put(&cluster, 0, "a", "1").await;
+    for count in 0.. {
+        cluster.kill_all().unwrap();
+        let failure = SyncFailure::After(count);
+        control(&cluster).fail_syncs(failure).unwrap();
+        cluster.start_all().unwrap();
+        let is_ready = cluster.wait_ready().await.is_ok();
+        if felt(&cluster).syncs_failed_count == count {
+            assert!(is_ready && count > 4, "{count}: {:?}", cluster.logs());
+            break;
+        }
+        ended(&mut cluster).await;
+    }
+    cluster.kill_all().unwrap();
+    restart(&mut cluster).await;
+    assert_eq!(get(&cluster, 0, "a").await.unwrap(), "1");
+}

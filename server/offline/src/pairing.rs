@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use quoin_base::{atomic_file, volume::if_present};
-use quoin_store::backend::engine_in;
+use quoin_store::backend::{engine_in, is_full};
 
 /// In the member's directory.
 const LAST_START: &str = "START";
@@ -117,7 +117,7 @@ pub fn is_own_directory(member: &Path, log: &Path) -> bool {
 /// that a move has left behind. The caller has locked the log, and found that it fits. Blocks.
 ///
 /// # Errors
-/// A file cannot be written, and the two would no longer belong together.
+/// A file cannot be written, unless the volume is full and the two still belong together.
 pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
     let (last, starts, id) = (
         member.join(LAST_START),
@@ -142,8 +142,8 @@ pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
         }
     };
     match write() {
-        // A full disk must not keep the member from freeing its space.
-        Err(error) if has_run => {
+        // A full disk must not keep the member from freeing its space. A failing one stops it.
+        Err(error) if has_run && is_full(error.kind()) => {
             tracing::warn!(%error, "cannot record this start beside the log");
             Ok(())
         }

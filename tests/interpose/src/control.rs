@@ -66,8 +66,13 @@ impl Control {
     /// Whether a sync is to fail; one that fails once uses that up.
     pub(crate) fn takes_sync_failure(self) -> bool {
         let failure = self.word(word::SYNC_FAILURE);
-        let once = failure.compare_exchange(1, 0, Ordering::AcqRel, Ordering::Acquire);
-        once.is_ok() || once == Err(2)
+        let before = failure.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| match it {
+            0 | 2 => None,
+            1 => Some(0),
+            3 => Some(1),
+            _ => Some(it - 1),
+        });
+        matches!(before, Ok(1) | Err(2))
     }
 
     /// Takes room for up to `wanted` bytes; returns for how many there was some.

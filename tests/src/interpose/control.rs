@@ -28,6 +28,8 @@ pub enum SyncFailure {
     None,
     /// The next one answers EIO.
     Once,
+    /// So many succeed, and the next answers EIO.
+    After(u64),
     /// All of them do.
     Always,
 }
@@ -84,8 +86,9 @@ impl Control {
     pub fn fail_syncs(&self, failure: SyncFailure) -> Result<()> {
         let value = match failure {
             SyncFailure::None => 0,
-            SyncFailure::Once => 1,
+            SyncFailure::Once | SyncFailure::After(0) => 1,
             SyncFailure::Always => 2,
+            SyncFailure::After(count) => 2 + count,
         };
         self.write(word::SYNC_FAILURE, value)
     }

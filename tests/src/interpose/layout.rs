@@ -35,7 +35,7 @@ pub(crate) const HEADER_BYTES: usize = 32;
 /// the member runs; each counts from the next call on.
 pub(crate) mod word {
     /// `fsync` and `fdatasync` answer EIO: 0 not, 1 once (set back to 0 by the member
-    /// that felt it), 2 for ever.
+    /// that felt it), 2 for ever, 2 + N once after N others.
     pub(crate) const SYNC_FAILURE: usize = 0;
     /// Bytes that find room. A write beyond that lands as far as there is room, then
     /// answers ENOSPC. Only what takes new room counts: what is beyond the end of the
