@@ -328,6 +328,20 @@ async fn a_running_member_writes_its_lost_keyring_again() {
 }
 
 #[tokio::test]
+async fn a_rotation_waits_for_room_without_blaming_the_key_file() {
+    let options = Options::new(1).encrypted().interposed();
+    let cluster = Cluster::start(options).await.unwrap();
+    let (disk, file) = (cluster.control(0).unwrap(), cluster.key_file().unwrap());
+    disk.limit_space(Some(0)).unwrap();
+    ctl(&format!("encryption rotate {}", file.display()));
+    crate::managed::wait_logged(&cluster, "until the volume has room").await;
+    let page = quoin_tests::http::send_to(cluster.member(0).unwrap(), "GET", "/metrics", "").await;
+    assert!((page.unwrap().1).contains("\nquoin_encryption_key_file_failing 0"));
+    disk.heal().unwrap();
+    crate::managed::wait_logged(&cluster, "rotated encryption key").await;
+}
+
+#[tokio::test]
 async fn a_running_member_replaces_a_keyring_from_before_a_rotation() {
     let mut cluster = Cluster::start(Options::new(1).encrypted()).await.unwrap();
     let keyring = cluster.member(0).unwrap().data.join("member/keyring");

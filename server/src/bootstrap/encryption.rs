@@ -19,6 +19,10 @@ use super::{identity::Identity, start_error::StartError, start_files, stores};
 
 /// How often a running member reads its key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
+const FILE_UNUSABLE: &str = "the key file is unusable; fix it before a restart";
+const KEYRING_LOST: &str = "member/keyring is lost, and cannot be written; fix it before a restart";
+/// The file still has the key in use, so the member would start.
+const NO_ROOM: &str = "the key cannot be rotated until the volume has room; keep the old key";
 
 /// The keys of an encrypted member.
 #[derive(Clone, Debug)]
@@ -149,22 +153,26 @@ impl Encryption {
         loop {
             let own = self.clone();
             let look = move || {
-                let file = own
-                    .rotate()
-                    .map_err(|it| ("the key file is unusable", it))?;
+                let file = own.rotate().map_err(|error| match &error {
+                    encryption::Error::Io { source, .. } if backend::is_full(source.kind()) => {
+                        (NO_ROOM, error)
+                    }
+                    _ => (FILE_UNUSABLE, error),
+                })?;
                 let kept = own.keep_keyring(&file, was_lost);
-                kept.map_err(|it| ("member/keyring is lost, and cannot be written", it))
+                kept.map_err(|it| (KEYRING_LOST, it))
             };
             let report_hang = || self.archive_keys.lock().is_file_rejected = true;
             let looked =
                 start_files::checked("encryption-key-file", blocking::spawn(look), report_hang);
             let Ok(looked) = looked.await else { return };
-            self.archive_keys.lock().is_file_rejected = looked.is_err();
+            self.archive_keys.lock().is_file_rejected =
+                looked.as_ref().is_err_and(|it| it.0 != NO_ROOM);
             match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {
                 Ok(is_lost) => (was_lost, last_failure) = (is_lost, String::new()),
                 Err((_, error)) if error == last_failure => {}
                 Err((problem, error)) => {
-                    tracing::error!(error, "{problem}; fix it before a restart");
+                    tracing::error!(error, "{problem}");
                     last_failure = error;
                 }
             }
