@@ -8,7 +8,10 @@ use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
 use quoin_state::cluster::{Feature, unix_milliseconds};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
-use quoin_state::{alarm::describe, replica::Replica};
+use quoin_state::{
+    alarm::describe,
+    replica::{Replica, SurvivorNote},
+};
 use quoin_store::mvcc::ReadTransaction;
 use tokio::{
     sync::{oneshot, watch},
@@ -150,6 +153,11 @@ impl Local {
 
     pub(crate) fn mark(&self) -> Arc<MoveMark> {
         self.moving.mark()
+    }
+
+    /// Whether a fence at etcd may be that of a cutover which the lost members have completed.
+    pub(crate) fn may_have_missed_cut(&self, mark: &MoveMark) -> bool {
+        SurvivorNote::read(mark, &self.cluster).is_some_and(|it| it.may_have_missed_cut)
     }
 
     pub(crate) fn revision(&self) -> i64 {

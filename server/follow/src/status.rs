@@ -1,7 +1,7 @@
 //! Describes the move to an operator: where it stands, what is wrong, and what comes next.
 
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
-use quoin_state::{moving::MoveMark, replica::SurvivorNote};
+use quoin_state::moving::MoveMark;
 
 use crate::member::{Figures, Freshness, Local};
 use crate::{inbound::old_copy, notes::Note, outbound::is_fence_unconfirmed, release, rival};
@@ -182,10 +182,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         (Following, _) if local.split_problem().is_some() => "correct the problem before a cutover",
         // A cutover with reverse replication leaves no fence by which they could tell.
-        (Following, SourceKind::Etcd)
-            if SurvivorNote::read(mark, &local.cluster)
-                .is_some_and(|it| it.may_have_missed_cut) =>
-        {
+        (Following, SourceKind::Etcd) if local.may_have_missed_cut(mark) => {
             "if this cluster's lost members had made the cutover, restart the clients that watch, \
              because etcd gives their last revisions to other writes; then run `quoinctl move \
              rehearse`"

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
-use quoin_state::moving::{MoveMark, Rows};
+use quoin_state::moving::Rows;
 use quoin_state::replica::SurvivorNote;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
@@ -161,7 +161,7 @@ pub(super) async fn note_missed_cut(session: &Session, others: &[AlarmMember]) -
     let mark = session.mark();
     let has_missed = others.iter().any(|it| Fence::of(&mark).is_kin(it));
     if has_missed
-        && !may_have_missed_cut(session, &mark)
+        && !session.may_have_missed_cut(&mark)
         && let Some(note) = SurvivorNote::next(&mark, &session.cluster)
     {
         // A leader that was replaced sees its successor's fence.
@@ -169,10 +169,6 @@ pub(super) async fn note_missed_cut(session: &Session, others: &[AlarmMember]) -
         Box::pin(session.proposer.propose(Request::MemberAttributes(note))).await?;
     }
     Ok(has_missed)
-}
-
-fn may_have_missed_cut(session: &Session, mark: &MoveMark) -> bool {
-    SurvivorNote::read(mark, &session.cluster).is_some_and(|it| it.may_have_missed_cut)
 }
 
 /// Lifts the fences from before the committed `Following`. Their calls can reach etcd at any time.
@@ -184,7 +180,7 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<Alarm
     }
     let etcd = session.link()?.shared().await?;
     let (mut abandoned, mut others) = Fence::of(&mark).sort_alarms(&etcd).await?;
-    if may_have_missed_cut(session, &mark) {
+    if session.may_have_missed_cut(&mark) {
         // An open etcd would give the revisions of that cutover's lost writes to other ones.
         others.append(&mut abandoned);
     }

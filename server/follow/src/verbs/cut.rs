@@ -327,8 +327,7 @@ impl Verb {
             return Err(Error::Superseded);
         }
         let mark = self.local.mark();
-        let note = SurvivorNote::read(&mark, &self.local.cluster);
-        if mark.is_of_etcd() && note.is_some_and(|it| it.may_have_missed_cut) {
+        if mark.is_of_etcd() && self.local.may_have_missed_cut(&mark) {
             let alarms = fence::alarms(&*self.local.link()?.shared().await?).await?;
             if alarms.iter().any(|it| Fence::of(&mark).is_kin(it)) {
                 return Err(Error::MissedCut);
