@@ -88,8 +88,8 @@ impl EtcdSource {
         let file = EtcdFile::open_with(path, key)?;
         match check {
             HashCheck::Required => file.verify_hash()?,
-            HashCheck::IfPresent if file.has_hash() => file.verify_hash()?,
-            HashCheck::IfPresent | HashCheck::Skipped => {}
+            HashCheck::IfPresent => file.verify_hash_if_present()?,
+            HashCheck::Skipped => {}
         }
         Self::of(file)
     }

@@ -22,10 +22,7 @@ pub(super) async fn status(flags: Flags<'_>) -> Result<(), Failure> {
         printer.print(&Reply::FileStatus(status))?;
         // etcdutl passes a file here that its restore refuses.
         let verified =
-            EtcdFile::open_with(&path, key.as_ref()).and_then(|file| match file.has_hash() {
-                true => file.verify_hash(),
-                false => Ok(()),
-            });
+            EtcdFile::open_with(&path, key.as_ref()).and_then(|file| file.verify_hash_if_present());
         verified.map_err(|error| failure(&error))
     })
     .await

@@ -130,9 +130,7 @@ fn read_backup(flags: Flags<'_>, path: &Path, request: &DiffRequest) -> Result<S
     let key = crate::files::key(flags)?;
     let read = || {
         let file = EtcdFile::open_with(path, key.as_ref())?;
-        if file.has_hash() {
-            file.verify_hash()?;
-        }
+        file.verify_hash_if_present()?;
         file.pairs(request.key.clone(), request.range_end.clone())
     };
     let saved = read().map_err(|error| Failure::new(STATUS_ERROR, error_chain(&error)))?;

@@ -117,6 +117,17 @@ impl EtcdFile {
         self.has_trailer
     }
 
+    /// As [`Self::verify_hash`], but a file without a hash passes.
+    ///
+    /// # Errors
+    /// The hash is another one, or the file cannot be read.
+    pub fn verify_hash_if_present(&self) -> Result<(), ImportError> {
+        match self.has_trailer {
+            true => self.verify_hash(),
+            false => Ok(()),
+        }
+    }
+
     /// Compares the SHA-256 behind the image with that of the image.
     ///
     /// # Errors
