@@ -10,7 +10,7 @@ use quoin_proto::quoinapipb::MovePhase;
 use quoin_tests::{
     binaries,
     cluster::{Cluster, Options},
-    http, moving,
+    moving,
     process::Process,
     wait,
 };
@@ -19,6 +19,7 @@ use serde_json::Value;
 use crate::{
     caller::Caller,
     client_tls::{command, finish},
+    every_metric::arm,
     support::{Watch, get, key, put_once},
 };
 
@@ -89,12 +90,6 @@ async fn ends(mut process: Process, status: i32, text: &str) {
         found == Some(status) && output.contains(text),
         "{found:?}\n{output}"
     );
-}
-
-async fn arm(cluster: &Cluster, failpoint: &str, actions: &str) {
-    let path = format!("/debug/failpoints/{failpoint}");
-    let reply = http::send_to(cluster.member(0).unwrap(), "PUT", &path, actions).await;
-    assert_eq!(reply.unwrap().0, 204);
 }
 
 /// A source with one key, and its follower.
@@ -224,7 +219,7 @@ async fn a_standby_is_healthy_and_is_promoted_only_without_its_source() {
 #[tokio::test]
 async fn a_promotion_ends_a_cut_that_waits_for_a_lost_source() {
     let (mut source, standby) = pair(Options::new(1)).await;
-    arm(&standby, "move-before-intent", "pause").await;
+    arm(&standby, 0, "move-before-intent", "pause").await;
     let cut = spawn(&standby, "move cut --yes");
     let waits = wait::until("the cut", moving::DEADLINE, async || match cut.output() {
         output if output.contains("cutting") => Ok(()),
@@ -290,7 +285,7 @@ async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls
     let mut third = moving::start_follower(Options::new(1), &standby.urls())
         .await
         .unwrap();
-    arm(&third, "move-before-open", "pause").await;
+    arm(&third, 0, "move-before-open", "pause").await;
     // That report is an obstacle to the cut.
     wait_reported_open(&standby).await;
     let _cut = spawn(&third, "move cut --yes --force");
@@ -349,7 +344,7 @@ async fn wait_reported_open(standby: &Cluster) {
 async fn a_verb_outlasts_the_timeout_and_is_not_repeated_after_a_lost_answer() {
     let (_source, mut standby) = pair(Options::new(1)).await;
     let line = "move cut --yes --max-pause=5m --command-timeout=3s";
-    arm(&standby, "move-before-fence", "pause").await;
+    arm(&standby, 0, "move-before-fence", "pause").await;
     let cut = spawn(&standby, line);
     // Progress lines are two seconds apart.
     let outlasted = wait::until("progress", moving::DEADLINE, async || match cut.output() {

@@ -73,13 +73,9 @@ impl Site {
         member.wait_output(text, wait::DEADLINE).await.unwrap();
     }
 
+    #[cfg(debug_assertions)]
     pub(super) async fn arm(&self, failpoint: &str, action: &str) {
-        let (member, path) = (
-            self.cluster.member(0),
-            format!("/debug/failpoints/{failpoint}"),
-        );
-        let reply = http::send_to(member.unwrap(), "PUT", &path, action).await;
-        assert_eq!(reply.unwrap().0, 204);
+        crate::every_metric::arm(&self.cluster, 0, failpoint, action).await;
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
