@@ -166,3 +166,21 @@ async fn a_write_that_needs_a_damaged_value_fails_and_the_member_goes_on() {
     assert_eq!(refusal.unwrap_err().code(), Code::Internal);
     assert_eq!(put(&cluster, 0, "next", "v").await, 9);
 }
+
+#[tokio::test]
+async fn a_watcher_that_needs_a_damaged_value_ends_and_its_neighbour_goes_on() {
+    use quoin_client::{Client, Config, Watch};
+
+    let cluster = damaged_member().await;
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let mut sound = client.watch(Watch::key("sound")).await.unwrap();
+    let mut damaged = client
+        .watch(Watch::key("a").start_revision(1))
+        .await
+        .unwrap();
+    let ended = tokio::time::timeout(quoin_tests::wait::DEADLINE, damaged.next()).await;
+    let error = ended.unwrap().unwrap().unwrap_err().to_string();
+    assert!(error.contains("cannot be read"), "{error}");
+    put(&cluster, 0, "sound", "w").await;
+    assert_eq!(sound.next().await.unwrap().unwrap().events.len(), 1);
+}

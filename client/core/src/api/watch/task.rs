@@ -25,6 +25,10 @@ use crate::{Client, Get};
 
 /// A new watcher that requires a leader outlasts a handover, though not an election.
 const HANDOVER_WAIT: Duration = Duration::from_millis(500);
+/// What a member says if a watcher needs a damaged value.
+const UNREADABLE: &str = "quoin: history of a watcher cannot be read";
+/// A member that others can replace has quarantined itself by then.
+const UNREADABLE_PER_ENDPOINT_MAX: usize = 3;
 
 /// Owned by the spawned future.
 #[derive(Debug)]
@@ -41,6 +45,8 @@ pub(crate) struct Task {
     renewals_count: usize,
     /// Streams that were lost since one last delivered something.
     failures_count: u32,
+    /// Those of them that ended with [`UNREADABLE`].
+    unreadable_count: usize,
     /// Until when a watcher that requires a leader waits for one; `None` while a stream runs.
     leader_due: Option<Instant>,
     /// Covers everything that was handed out.
@@ -95,6 +101,7 @@ impl Task {
             created: Some(created),
             renewals_count: 0,
             failures_count: 0,
+            unreadable_count: 0,
             leader_due: Some(Instant::now() + HANDOVER_WAIT),
             mark: None,
             may_cross,
@@ -210,6 +217,17 @@ impl Task {
         if error.is_of_token() {
             return self.renew(error, &subscription).await;
         }
+        if matches!(&error, Error::Server(server) if server.message == UNREADABLE) {
+            self.unreadable_count += 1;
+            let count_max = UNREADABLE_PER_ENDPOINT_MAX * core.balancer.endpoints_count();
+            if self.unreadable_count >= count_max {
+                // On a shared stream, the value may be another watcher's.
+                return match is_private {
+                    true => Ended::Failed(error),
+                    false => Ended::Evicted,
+                };
+            }
+        }
         match self.classify(error) {
             // The one endpoint may lead to other members. If not, the next stream is refused.
             Ended::Failed(error) if error.is_of_one_member() && self.failures_count == 0 => {
@@ -288,7 +306,7 @@ impl Task {
         let is_first = self.serial.load(Ordering::Relaxed) == 0
             || self.mark.is_some_and(|it| it.is_doubted_by(header));
         if !is_first && self.mark.as_mut().is_some_and(|mark| mark.advance(header)) {
-            self.failures_count = 0;
+            (self.failures_count, self.unreadable_count) = (0, 0);
             return None;
         }
         if is_first {
