@@ -127,3 +127,23 @@ async fn a_revert_with_its_values_outlasts_a_compaction_but_overwrites_no_change
         assert_eq!(value.is_some_and(|it| it == "good"), is_unrelated);
     }
 }
+
+#[tokio::test]
+async fn a_revert_without_an_answer_says_how_to_undo_it() {
+    let cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let good = put(&cluster, 0, "app/a", "good").await;
+    let bad = put(&cluster, 0, "app/a", "bad").await;
+    let disk = cluster.control(0).unwrap();
+    let line = format!("revert --prefix app/ --to={good} --command-timeout=1s");
+    let mut revert = command(&format!("--endpoints={} {line}", cluster.url(0)));
+    revert.stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut revert = revert.stderr(Stdio::piped()).spawn().unwrap();
+    let mut told = BufReader::new(revert.stderr.take().unwrap()).lines();
+    assert!(told.any(|line| line.unwrap().contains("[y/N]")));
+    disk.hang_syncs(true).unwrap();
+    revert.stdin.take().unwrap().write_all(b"y\n").unwrap();
+    let undo = format!("--to={bad} returns");
+    assert!(told.any(|line| line.unwrap().contains(&undo)));
+    disk.heal().unwrap();
+    assert!(!revert.wait().unwrap().success());
+}

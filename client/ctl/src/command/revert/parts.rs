@@ -27,16 +27,9 @@ pub(super) async fn send(
             crate::complain(&format!("Part {} of {parts_count}", done_count + 1));
         }
         let _progress = Progress::start("reverting");
-        let reply = send_part(client, changes, request).await.inspect_err(|_| {
-            if let Some(before) = before {
-                crate::complain(&format!(
-                    "{done_count} of {parts_count} parts were made. If the next one got no answer, \
-                     it may have been made too. The same command with the same revision in --to \
-                     makes the rest, and --to={before} undoes them. Do not compact meanwhile: \
-                     after a compaction, both need --archive or a backup."
-                ));
-            }
-        })?;
+        let seen = request.seen_revision;
+        let reply = (send_part(client, changes, request).await)
+            .map_err(|failure| explain(failure, done_count, parts_count, before, seen))?;
         if reply.put + reply.deleted > 0 {
             if before.is_none()
                 && let Some(revision) = reply.header.map(|it| it.revision - 1)
@@ -56,6 +49,35 @@ pub(super) async fn send(
         sum.lease_gone += reply.lease_gone;
     }
     Ok((sum, before.unwrap_or_default()))
+}
+
+/// Says what a failure has left behind. `before` is the revision before the first change that is
+/// known to be made, and `seen` that of the preview.
+fn explain(
+    mut failure: Failure,
+    done_count: usize,
+    parts_count: usize,
+    before: Option<i64>,
+    seen: i64,
+) -> Failure {
+    const KEEP: &str =
+        "Do not compact meanwhile: after a compaction, both need --archive or a backup.";
+    if let Some(before) = before {
+        crate::complain(&format!(
+            "{done_count} of {parts_count} parts were made. If the next one got no answer, it may \
+             have been made too. The same command with the same revision in --to makes the rest, \
+             and --to={before} undoes them. {KEEP}"
+        ));
+        // The member knows only of its one request.
+        failure.text = (failure.text).replace("nothing was reverted", "this part was not made");
+    } else if failure.suspects.is_some() {
+        crate::complain(&format!(
+            "The request got no answer, so it may have been made. The same command with the same \
+             revision in --to completes the revert, and --to={seen} returns to the state of the \
+             preview. {KEEP}"
+        ));
+    }
+    failure
 }
 
 /// After a compaction, the request may have the last copy of its values.
