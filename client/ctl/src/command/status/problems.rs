@@ -417,7 +417,10 @@ impl Findings {
         }
         let interval = value("quoin_archive_check_interval_seconds");
         let age = now - value("quoin_archive_check_last_success_timestamp_seconds");
-        if interval > 0.0 && age.abs() > 2.0 * interval {
+        // A check counts only at the owner, and the first problem says how to become that.
+        let is_told = metrics.is_set("quoin_archive_check_failing")
+            && metrics.value("quoin_archive_owner") == Some(0.0);
+        if interval > 0.0 && age.abs() > 2.0 * interval && !is_told {
             self.add(
                 "backup-unchecked",
                 "no recent check has read the archive back",
