@@ -277,12 +277,16 @@ async fn serve_until_failure(
     notify_socket: &str,
     was_ready: &mut bool,
 ) -> String {
-    if let Err(error) = server.ready().await {
-        return error_chain(&error);
+    match server.ready().await {
+        Ok(()) => {
+            tracing::info!("ready to serve client requests");
+            *was_ready = true;
+            process::notify_ready(notify_socket);
+        }
+        // The caller learns the reason from `Server::stopped`.
+        Err(StartError::Stopped) => {}
+        Err(error) => return error_chain(&error),
     }
-    tracing::info!("ready to serve client requests");
-    *was_ready = true;
-    process::notify_ready(notify_socket);
     std::future::pending().await
 }
 

@@ -18,7 +18,7 @@ use quoin_base::config::AutoCompaction;
 use quoin_proto::{etcdserverpb::CompactionRequest, quoinpb::command::Request};
 use quoin_state::{
     cluster::unix_milliseconds,
-    proposal::{ApplyError, ProposalError, ReadError, ReadGate},
+    proposal::{ApplyError, ProposalError},
     replica::{Phases, Replica},
 };
 use tokio::{
@@ -37,7 +37,6 @@ const SAMPLES_PER_PERIOD: u32 = 10;
 const RETAINED_MORE: u32 = 1;
 /// How long a new leader lets watchers reconnect before it looks.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
-const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 /// A pause between two time marks counts for this part of the retention at most.
 const MARK_STEP_DIVISOR: u32 = 4;
 
@@ -48,7 +47,7 @@ pub(super) async fn run(replica: Replica, mode: AutoCompaction) {
         return;
     };
     // The marks may still be in the log, or in a snapshot that is on its way.
-    if catch_up(&replica.gate).await.is_err() {
+    if replica.gate.pass_across_elections().await.is_err() {
         return;
     }
     if let AutoCompaction::Periodic(retention) = mode {
@@ -104,16 +103,6 @@ pub(super) async fn compact(replica: &Replica, revision: i64) -> bool {
         Err(error) => {
             tracing::warn!(revision, %error, "failed auto compaction");
             false
-        }
-    }
-}
-
-/// Passes the read barrier, however many elections come between.
-async fn catch_up(gate: &ReadGate) -> Result<(), ReadError> {
-    loop {
-        match gate.pass().await {
-            Err(ReadError::LeaderChanged) => sleep(CATCH_UP_RETRY).await,
-            passed => return passed,
         }
     }
 }
@@ -228,18 +217,6 @@ impl Periodic {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn an_election_during_the_start_does_not_end_the_task() {
-        for last in [Ok(quoin_raft::LogId::default()), Err(ReadError::Stopped)] {
-            let answers = Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
-            let read_index: quoin_state::proposal::ReadIndexFn = std::sync::Arc::new(move |_| {
-                Box::pin(std::future::ready(answers.lock().pop().unwrap()))
-            });
-            let gate = ReadGate::new(read_index, quoin_state::proposal::Applied::new(1, 1));
-            assert_eq!(catch_up(&gate).await, last.map(drop));
-        }
-    }
 
     /// Runs a plan on a clock of its own for `intervals`, one revision per interval;
     /// gives what it asks for and when, in intervals. `fails` says which fail.

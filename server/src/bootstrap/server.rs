@@ -412,14 +412,11 @@ fn client_http(
 /// Waits until all that was committed before is applied here: local reads and backups would
 /// lack acknowledged writes. After a restart there is often nothing to publish that would
 /// have waited for it.
-async fn catch_up(context: &Context) {
-    let mut passed = pin!(context.gate.pass());
+async fn catch_up(context: &Context) -> Result<(), StartError> {
+    let mut passed = pin!(context.gate.pass_across_elections());
     loop {
         match timeout(context.limits.timeout, passed.as_mut()).await {
-            // The member was removed, or has failed. Its owner learns that from the node, and
-            // clients must not see its old state meanwhile.
-            Ok(Err(quoin_state::proposal::ReadError::Stopped)) => std::future::pending().await,
-            Ok(_) => return,
+            Ok(passed) => return passed.map_err(|_| StartError::Stopped),
             Err(_elapsed) => {
                 tracing::warn!(
                     "clients have to wait: no leader yet, or this member is still behind"
@@ -442,10 +439,19 @@ impl Server {
     /// Publishes this member through the log and starts serving clients.
     ///
     /// # Errors
-    /// A client listener cannot be served, or the backend failed.
+    /// A client listener cannot be served, or the backend failed. After [`StartError::Stopped`],
+    /// [`Server::stopped`] tells whether the member was removed or has failed.
     #[inline(never)]
     pub fn ready(&mut self) -> BoxFuture<'_, Result<(), StartError>> {
-        Box::pin(self.publish_and_serve())
+        let node = self.node.clone();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                // Several steps retry until there is a leader, which a stopped node never finds.
+                _ = node.stopped() => Err(StartError::Stopped),
+                served = self.publish_and_serve() => served,
+            }
+        })
     }
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
@@ -467,7 +473,7 @@ impl Server {
         }
         self.force_noted.cancelled().await;
         publisher.publish_member(attributes).await;
-        catch_up(context).await;
+        catch_up(context).await?;
         voters::wait_for_vote(context).await;
         if let Some(examined) = self.cleanup.take() {
             cleanup::run(&self.config, examined, context, &self.context.tasks).await;
@@ -576,5 +582,33 @@ impl Server {
             blocking::spawn(move || observers.close()),
         )
         .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_that_stops_without_a_leader_fails_to_become_ready() {
+        let directory = tempfile::tempdir().unwrap();
+        let url = |name| format!("unix://{}/{name}:1", directory.path().display());
+        let (own, absent, client) = (url("a"), url("b"), url("client"));
+        let flags = [
+            "--name=a".to_owned(),
+            format!("--data-dir={}/data", directory.path().display()),
+            format!("--listen-peer-urls={own}"),
+            format!("--initial-advertise-peer-urls={own}"),
+            format!("--initial-cluster=a={own},b={absent}"),
+            format!("--listen-client-urls={client}"),
+            format!("--advertise-client-urls={client}"),
+        ];
+        let config = quoin_base::config::load(&flags, &[]).unwrap().config;
+        let metrics = Arc::new(Metrics::new(false).unwrap());
+        let mut server = start(Arc::new(config), metrics).await.unwrap();
+        let node = server.node.clone();
+        let (ready, ()) = tokio::join!(server.ready(), node.shutdown());
+        assert!(matches!(ready, Err(StartError::Stopped)), "{ready:?}");
+        server.shutdown(Duration::ZERO).await;
     }
 }

@@ -169,6 +169,9 @@ pub enum StartError {
         /// Why.
         source: io::Error,
     },
+    /// Raft stopped before the member could serve clients.
+    #[error("the member was removed or has failed before it became ready")]
+    Stopped,
 }
 
 impl StartError {
@@ -210,6 +213,7 @@ impl StartError {
             Self::Follow(_) => "failed to set up --follow",
             Self::Observers(_) => "failed to set up the audit log or tracing",
             Self::RootPassword { .. } => "failed to set up authentication",
+            Self::Stopped => "failed to become ready",
             Self::Thread(_) => "failed to start threads",
             Self::AuthToken(_) => "failed to load the keys of --auth-token",
         }

@@ -214,8 +214,12 @@ async fn run(
     };
     let serve = async {
         publish(false);
-        server.ready().await.map_err(|error| error_chain(&error))?;
-        publish(true);
+        match server.ready().await {
+            Ok(()) => publish(true),
+            // `stopped` has the reason.
+            Err(StartError::Stopped) => {}
+            Err(error) => return Err(error_chain(&error)),
+        }
         std::future::pending().await
     };
     let end = tokio::select! {

@@ -146,6 +146,20 @@ impl ReadGate {
         passed.await.unwrap_or(Err(ReadError::Stopped))
     }
 
+    /// As [`Self::pass`], however many elections come between.
+    ///
+    /// # Errors
+    /// The member stops.
+    #[doc(hidden)]
+    pub async fn pass_across_elections(&self) -> Result<(), ReadError> {
+        loop {
+            match self.pass().await {
+                Err(ReadError::LeaderChanged) => tokio::time::sleep(ELECTION_PAUSE).await,
+                passed => return passed,
+            }
+        }
+    }
+
     /// Whether a round waits until entries are applied, and has for this long.
     pub fn is_late(&self, patience: Duration) -> bool {
         let since = self.shared.queue.lock().applying_since.first().copied();
@@ -218,6 +232,8 @@ fn gathering(readers_count: u32) -> Duration {
         .min(GATHER_PAUSE_MAX)
 }
 
+/// Before another round, if leadership has moved.
+const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 /// Readers in one round from which on the next gathers first.
 const CROWD_COUNT: u32 = 32;
 /// How long it gathers per such crowd in the round before: little beside the
@@ -316,5 +332,16 @@ mod tests {
         let gate = ReadGate::new(read_index, Applied::new(1, 1));
         assert_eq!(gate.pass().await.unwrap_err(), ReadError::LeaderChanged);
         gate.pass().await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_patient_reader_outlasts_an_election_but_not_the_member() {
+        for last in [Ok(LogId::default()), Err(ReadError::Stopped)] {
+            let answers = Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
+            let read_index: ReadIndexFn =
+                Arc::new(move |_| Box::pin(std::future::ready(answers.lock().pop().unwrap())));
+            let gate = ReadGate::new(read_index, Applied::new(1, 1));
+            assert_eq!(gate.pass_across_elections().await, last.map(drop));
+        }
     }
 }
