@@ -15,7 +15,7 @@ use quoin_tests::{
 };
 use tonic::Code;
 
-use crate::support::{get, incompressible, local, put, put_once, revision};
+use crate::support::{get, incompressible, local, put, put_once, revision, server_behind};
 
 /// Longest wait for space to come back, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -270,12 +270,56 @@ async fn status_reports_the_quota_as_etcd_does() {
 }
 
 #[tokio::test]
-async fn a_member_warns_of_a_volume_that_is_smaller_than_its_quota() {
-    for (quota, is_warned) in [(1_i64 << 60, true), (1 << 24, false), (-1, false)] {
-        let flag = format!("--quota-backend-bytes={quota}");
-        let cluster = Cluster::start(Options::new(1).flags([flag])).await.unwrap();
-        crate::managed::wait_logged(&cluster, "ready to serve client requests").await;
-        let log = &cluster.logs()[0].1;
-        assert_eq!(log.contains("smaller than the quota"), is_warned, "{log}");
+async fn the_quota_is_no_larger_than_the_volume() {
+    let flag = format!("--quota-backend-bytes={}", 1_i64 << 60);
+    let cluster = Cluster::start(Options::new(1).flags([flag])).await.unwrap();
+    crate::managed::wait_logged(&cluster, "too small for the settings").await;
+    let volume = rustix::fs::statvfs(&cluster.member(0).unwrap().data).unwrap();
+    let quota_bytes = cluster.status(0).await.unwrap().db_size_quota as u64;
+    assert!((1..volume.f_blocks * volume.f_frsize).contains(&quota_bytes));
+}
+
+#[tokio::test]
+async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
+    const UNSHARE: &str = "unshare --map-root-user --mount";
+    let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
+    let probed = std::process::Command::new("sh")
+        .args(["-c", &probe])
+        .output();
+    if !probed.unwrap().status.success() {
+        eprintln!("skipped: this system allows no mount namespace");
+        return;
     }
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    fs::create_dir_all(&data).unwrap();
+    let mount = format!("mount -t tmpfs -o size=100m,mode=700 none {data:?}");
+    let prefix = format!("exec {UNSHARE} sh -c '{mount} && exec \"$@\"' -");
+    cluster.set_binary(server_behind(&prefix, data.with_extension("sh")));
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+
+    let mut count = 0;
+    let refusal = loop {
+        match put_value(&cluster, "k", count).await {
+            Ok(()) => count += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    assert!(count > 100, "{count}");
+    let compaction = CompactionRequest {
+        revision: revision(&cluster, 0).await,
+        physical: true,
+    };
+    cluster.kv(0).unwrap().compact(compaction).await.unwrap();
+    let disarm = format!("--endpoints={} alarm disarm", cluster.url(0));
+    wait::until("a write is taken again", LIMIT, async || {
+        crate::client_tls::succeed(&mut crate::client_tls::command(&disarm));
+        put_value(&cluster, "k", 0)
+            .await
+            .map_err(|it| it.to_string())
+    })
+    .await
+    .unwrap();
 }

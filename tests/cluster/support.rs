@@ -241,10 +241,15 @@ pub(crate) fn incompressible(seed: u64, length: usize) -> Vec<u8> {
 
 /// Creates `directory`, and returns a program that runs the server in it.
 pub(crate) fn server_in(directory: &std::path::Path) -> std::path::PathBuf {
-    let wrapper = directory.with_extension("sh");
     std::fs::create_dir(directory).unwrap();
+    let prefix = format!("cd {directory:?} && exec");
+    server_behind(&prefix, directory.with_extension("sh"))
+}
+
+/// Writes the program `wrapper`, which runs the server's command line after `prefix`.
+pub(crate) fn server_behind(prefix: &str, wrapper: std::path::PathBuf) -> std::path::PathBuf {
     let server = quoin_tests::binaries::quoin().unwrap();
-    let script = format!("#!/bin/sh\ncd {directory:?} && exec {server:?} \"$@\"\n");
+    let script = format!("#!/bin/sh\n{prefix} {server:?} \"$@\"\n");
     let mut writer = std::process::Command::new("sh");
     // Another process writes it: a file that this one has open cannot be run by a parallel test.
     let writes = "printf %s \"$1\" >\"$2\" && chmod +x \"$2\"";

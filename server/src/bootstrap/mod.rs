@@ -43,6 +43,7 @@ mod stores;
 mod tls;
 #[cfg(test)]
 mod trace_tests;
+mod volume_limits;
 mod volumes;
 mod voters;
 mod watchdog;

@@ -136,6 +136,7 @@ pub fn start_embedded(
     mut embedding: Option<Embedding>,
 ) -> Starting {
     Box::pin(async move {
+        let config = super::volume_limits::fit(config);
         let is_managed = config.extended().manages_membership;
         if is_managed {
             // An enrolment may take long, and a mount on a later directory would go unnoticed. It

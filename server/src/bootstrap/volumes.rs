@@ -15,7 +15,6 @@ const INODES_MIN: u64 = 16;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics, tasks: &TaskSet) {
-    warn_if_below_quota(config);
     let step_time = backend.step_timer();
     metrics.add_source(
         SourceKind::Gauge,
@@ -34,22 +33,6 @@ pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics
         &[],
         sampled(tasks, "free space", MEASURE_INTERVAL, measure(), measure),
     );
-}
-
-/// On such a volume the member exits before the alarm NOSPACE can stop the writes.
-fn warn_if_below_quota(config: &ServerConfig) {
-    let volume = rustix::fs::statvfs(&config.data_directory);
-    let volume_bytes = volume.map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
-    // A volume that reports no size has 0, and so has a quota that is off.
-    let quota_bytes = config.quota.shown_bytes();
-    if (1..=quota_bytes).contains(&volume_bytes) {
-        tracing::warn!(
-            volume_bytes,
-            quota_bytes,
-            "the data volume is smaller than the quota, and the member exits when it is full; \
-             enlarge it, or set --quota-backend-bytes to under a third of its size"
-        );
-    }
 }
 
 /// Returns the last result of `measure`, which a task repeats so that no scrape waits for the disk.

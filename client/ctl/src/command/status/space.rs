@@ -8,6 +8,8 @@ use super::survey::{Answer, Survey};
 use crate::{output::plain, unit};
 
 pub(super) const QUOTA_PERCENT_MAX: f64 = 80.0;
+/// A member lowers a quota that its volume cannot hold.
+const RAISE: &str = "raise --quota-backend-bytes (on volumes of three times that size)";
 const PREFIXES_COUNT: usize = 3;
 
 /// Asks only if a store is nearly full. etcd does not answer, and Quoin only to root.
@@ -50,21 +52,18 @@ pub(super) fn advice(survey: &Survey) -> String {
         .answers()
         .any(|it| move_phase(&it.metrics) == Some(MovePhase::Following))
     {
-        return format!(
-            "raise --quota-backend-bytes, or make room at the cluster that this one follows. \
-             {largest}"
-        );
+        return format!("{RAISE}, or make room at the cluster that this one follows. {largest}");
     }
     if (survey.answers()).any(|it| it.metrics.is_set("quoin_move_way_back_open")) {
         return format!(
-            "raise --quota-backend-bytes, or end the rollback window, which holds the history, \
+            "{RAISE}, or end the rollback window, which holds the history, \
              and then compact; see 'quoinctl move status'. {largest}"
         );
     }
     format!(
         "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
          archive still needs it, and on etcd also 'quoinctl defrag --cluster'. If that frees too \
-         little, delete keys and repeat it, or raise --quota-backend-bytes. {largest}"
+         little, delete keys and repeat it, or {RAISE}. {largest}"
     )
 }
 

@@ -1,0 +1,181 @@
+//! Lowers the limits that a small volume cannot hold, so that NOSPACE comes before a full disk.
+//!
+//! A member on a full volume exits and cannot start, so nobody could compact. Only the volume's
+//! size counts here. If its free space did, other files on one member's volume would stop the
+//! writes of the whole cluster.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use quoin_base::config::{Engine, Quota, ServerConfig};
+
+/// What a checkpoint leaves free for others.
+const RESERVE_BYTES: u64 = 16 << 20;
+/// Smaller segments and checkpoints would cost more syncs than the room is worth.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+const HOT_BYTES_MIN: u64 = 8 << 20;
+
+#[derive(Clone, Copy, Debug)]
+struct Volume {
+    device: u64,
+    /// Without the blocks that are reserved for root.
+    bytes: u64,
+}
+
+impl Volume {
+    /// The volume that has or will have `path`; `None` if it reports no size.
+    fn of(path: &Path) -> Option<Self> {
+        let path = std::path::absolute(path).ok()?;
+        let path = path.ancestors().find(|it| it.exists())?;
+        let stat = rustix::fs::statvfs(path).ok()?;
+        let reserved_blocks = stat.f_bfree.saturating_sub(stat.f_bavail);
+        let blocks = stat.f_blocks.saturating_sub(reserved_blocks);
+        let (device, bytes) = (
+            path.metadata().ok()?.dev(),
+            blocks.saturating_mul(stat.f_frsize),
+        );
+        (bytes > 0).then_some(Self { device, bytes })
+    }
+}
+
+/// The settings that bound a member's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Limits {
+    quota_bytes: u64,
+    hot_bytes: u64,
+    kept_bytes: u64,
+    segment_bytes: u64,
+}
+
+impl Limits {
+    /// The log at its longest, with a segment that is partly purged and a spare one.
+    fn log_bytes(self) -> u64 {
+        (self.kept_bytes.saturating_add(self.segment_bytes)).saturating_mul(2)
+    }
+
+    /// What the data volume needs beside the quota: room for a checkpoint, and perhaps the log.
+    fn overhead_bytes(self, has_log: bool) -> u64 {
+        let log_bytes = if has_log { self.log_bytes() } else { 0 };
+        (self.hot_bytes.saturating_mul(2))
+            .saturating_add(RESERVE_BYTES)
+            .saturating_add(log_bytes)
+    }
+
+    /// Shortens the log to about `bytes`, if it could be longer.
+    fn with_log_within(mut self, bytes: u64) -> Self {
+        if self.log_bytes() > bytes {
+            self.segment_bytes = self.segment_bytes.min(SEGMENT_BYTES_MIN.max(bytes / 10));
+            let kept_bytes = (bytes / 2).saturating_sub(self.segment_bytes);
+            self.kept_bytes = self.kept_bytes.min(kept_bytes.max(SEGMENT_BYTES_MIN));
+        }
+        self
+    }
+
+    fn within(mut self, data: Option<Volume>, log: Option<Volume>) -> Self {
+        if let Some(log) = log {
+            self = self.with_log_within(log.bytes / 4 * 3);
+        }
+        let Some(data) = data else { return self };
+        let has_log = log.is_some_and(|it| it.device == data.device);
+        if self.quota_bytes <= data.bytes.saturating_sub(self.overhead_bytes(has_log)) {
+            return self;
+        }
+        if has_log {
+            self = self.with_log_within(data.bytes / 3);
+        }
+        self.hot_bytes = self.hot_bytes.min(HOT_BYTES_MIN.max(data.bytes / 16));
+        let room_bytes = data.bytes.saturating_sub(self.overhead_bytes(has_log));
+        // A quota of nothing would refuse the first write.
+        self.quota_bytes = self.quota_bytes.min(room_bytes.max(data.bytes / 16));
+        self
+    }
+}
+
+/// Returns `config`, with lower limits if its volumes need them. Blocks.
+pub(super) fn fit(config: Arc<ServerConfig>) -> Arc<ServerConfig> {
+    if config.quota == Quota::Disabled {
+        return config;
+    }
+    let asked = Limits {
+        quota_bytes: config.quota.bytes_max(),
+        hot_bytes: config.backend.hot_bytes_max,
+        kept_bytes: config.wal_kept_bytes_max,
+        segment_bytes: config.wal_segment_bytes,
+    };
+    let is_on_disk = config.backend.engine != Some(Engine::Memory);
+    let data = Volume::of(&config.member_directory()).filter(|_| is_on_disk);
+    let log = Volume::of(&config.wal_directory);
+    let limits = asked.within(data, log);
+    if limits == asked {
+        return config;
+    }
+    tracing::warn!(
+        data_volume_bytes = data.map(|it| it.bytes),
+        log_volume_bytes = log.map(|it| it.bytes),
+        "quota-backend-bytes" = limits.quota_bytes,
+        "backend-hot-bytes" = limits.hot_bytes,
+        "wal-kept-bytes" = limits.kept_bytes,
+        "wal-segment-bytes" = limits.segment_bytes,
+        "a volume is too small for the settings, so these apply; enlarge it, and restart the member"
+    );
+    let mut config = Arc::unwrap_or_clone(config);
+    config.quota = Quota::Bytes(limits.quota_bytes);
+    config.backend.hot_bytes_max = limits.hot_bytes;
+    config.wal_kept_bytes_max = limits.kept_bytes;
+    config.wal_segment_bytes = limits.segment_bytes;
+    Arc::new(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULTS: Limits = Limits {
+        quota_bytes: 2 << 30,
+        hot_bytes: 128 << 20,
+        kept_bytes: 256 << 20,
+        segment_bytes: 64 << 20,
+    };
+
+    fn volume(device: u64, mebibytes: u64) -> Option<Volume> {
+        let bytes = mebibytes << 20;
+        Some(Volume { device, bytes })
+    }
+
+    #[test]
+    fn the_files_fit_a_shared_volume_of_any_size() {
+        for mebibytes in (64..4096).step_by(7) {
+            let shared = volume(1, mebibytes);
+            let limits = DEFAULTS.within(shared, shared);
+            let most_bytes = limits.quota_bytes + limits.overhead_bytes(true);
+            assert!(most_bytes <= mebibytes << 20, "{mebibytes}: {limits:?}");
+            assert_eq!(limits == DEFAULTS, mebibytes >= 2960, "{mebibytes}");
+            let is_generous = limits.quota_bytes >= (mebibytes << 20) / 2;
+            assert!(is_generous || mebibytes < 400, "{mebibytes}: {limits:?}");
+        }
+    }
+
+    #[test]
+    fn each_of_two_volumes_limits_only_its_own_files() {
+        let small_log = DEFAULTS.within(volume(1, 2400), volume(2, 400));
+        assert_eq!(small_log.quota_bytes, DEFAULTS.quota_bytes);
+        assert_eq!(small_log.log_bytes(), 300 << 20);
+        let small_data = DEFAULTS.within(volume(1, 1024), volume(2, 1024));
+        assert_eq!(small_data.log_bytes(), DEFAULTS.log_bytes());
+        assert_eq!(small_data.quota_bytes, 880 << 20);
+        assert_eq!(DEFAULTS.within(None, None), DEFAULTS);
+    }
+
+    #[test]
+    fn the_largest_settings_do_not_overflow() {
+        let largest = Limits {
+            quota_bytes: u64::MAX,
+            hot_bytes: u64::MAX,
+            kept_bytes: u64::MAX,
+            segment_bytes: 1 << 30,
+        };
+        let limits = largest.within(volume(1, 9600), volume(1, 9600));
+        assert_eq!(limits.quota_bytes + limits.overhead_bytes(true), 9600 << 20);
+    }
+}
