@@ -1,4 +1,4 @@
-# The tests and the linters: .ci/run.
+# The first tier of tests and the linters (.ci/run), beside the slower tests (.ci/deep).
 # Checked with actionlint; this workflow has not run on a forge.
 name: CI
 
@@ -25,6 +25,12 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        script: [run, deep]
+    env:
+      SCRIPT: ${{ matrix.script }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -45,8 +51,9 @@ jobs:
         timeout-minutes: 75
         run: |
           ulimit -Sn "$(ulimit -Hn)"
-          .ci/run
+          ".ci/$SCRIPT"
       - name: Keep the manual's site
+        if: matrix.script == 'run'
         uses: actions/upload-artifact@v7
         with:
           name: manual-${{ github.run_attempt }}
@@ -56,7 +63,7 @@ jobs:
         if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: logs-${{ github.run_attempt }}
+          name: logs-${{ matrix.script }}-${{ github.run_attempt }}
           path: |
             /tmp/quoin-*/*.log
             target/faults-kept
