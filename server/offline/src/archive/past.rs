@@ -3,12 +3,16 @@
 //! A first pass checks every object and applies the rows. The records stay in the objects, which
 //! later passes read again, so memory does not depend on the length of the history. Only a
 //! compaction since the base needs more: one entry for each key that was alive at its revision.
+//!
+//! The segments can be far larger than the state, and than the volume that is to hold it. Those
+//! that find no room are downloaded again in each pass.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::{cell::RefCell, io, ops::ControlFlow};
 
 use bytes::Bytes;
+use quoin_archive::Object;
 use quoin_base::revision::Revision;
 use quoin_store::etcd_file::{EtcdFile, ExportError, Image, ImportError, Provenance, VisitRecord};
 use quoin_store::mvcc::change_set::{Effect, Position};
@@ -37,6 +41,8 @@ pub struct Past<'a> {
     route: Route,
     base: EtcdFile,
     base_compact_revision: Option<i64>,
+    /// For the downloads of segments.
+    pub(super) room_bytes: u64,
 }
 
 impl<'a> Past<'a> {
@@ -156,11 +162,11 @@ impl<'a> Past<'a> {
         } = &self.route;
         let walked = self.base.for_each_record(&mut visit);
         let mut flow = walked.map_err(|error| self.reader.damaged(base, &error.to_string()))?;
+        if flow.is_break() {
+            return Ok(());
+        }
         let (mut reached, mut last) = (base.to, Revision::ZERO);
-        for segment in segments {
-            if flow.is_break() {
-                break;
-            }
+        walk(self.reader, segments, self.room_bytes, |segment| {
             self.reader.segment(segment, &mut |position, effect| {
                 if let Effect::Record(encoded) = effect
                     && reached < position
@@ -177,8 +183,8 @@ impl<'a> Past<'a> {
                 }
             })?;
             reached = segment.to;
-        }
-        Ok(())
+            Ok(flow)
+        })
     }
 
     fn follow(route: Route, reader: &'a Reader, told: Told<'_>) -> Result<Self, ArchiveError> {
@@ -188,14 +194,14 @@ impl<'a> Past<'a> {
         let total_bytes = route.segments.iter().map(|segment| segment.bytes).sum();
         let mut progress = Progress::new("reading the changes".to_owned(), total_bytes, "bytes");
         let mut rows_revision = None;
-        for some in route.segments.chunks(DOWNLOADS_MAX) {
-            reader.prefetch(some);
-            for segment in some {
-                reader.segment(segment, &mut |position, effect| rows.take(position, effect))?;
-                rows_revision = rows.end_segment(segment.to);
-                progress.advance(segment.bytes, told);
-            }
-        }
+        // The rest is for the file that a restore writes, which is at least as large as the base.
+        let room_bytes = reader.available_bytes().saturating_sub(route.base.bytes) / 4;
+        walk(reader, &route.segments, room_bytes, |segment| {
+            reader.segment(segment, &mut |position, effect| rows.take(position, effect))?;
+            rows_revision = rows.end_segment(segment.to);
+            progress.advance(segment.bytes, told);
+            Ok(ControlFlow::Continue(()))
+        })?;
         Ok(Self {
             image: Image {
                 revision: route.end.revision,
@@ -210,6 +216,7 @@ impl<'a> Past<'a> {
             route,
             base,
             base_compact_revision,
+            room_bytes,
         })
     }
 
@@ -235,4 +242,36 @@ impl<'a> Past<'a> {
         revisions.sort_unstable();
         Ok(revisions)
     }
+}
+
+/// Passes `segments` to `read`, with downloads of about `room_bytes` at most. The first segments
+/// stay in three quarters of that for the next pass, and the others go through the last quarter.
+fn walk(
+    reader: &Reader,
+    mut segments: &[Object],
+    room_bytes: u64,
+    mut read: impl FnMut(&Object) -> Result<ControlFlow<()>, ArchiveError>,
+) -> Result<(), ArchiveError> {
+    let mut passed_bytes = 0;
+    while !segments.is_empty() {
+        let mut ahead_bytes = 0;
+        let fitting = segments.iter().take(DOWNLOADS_MAX).take_while(|segment| {
+            ahead_bytes += segment.bytes;
+            ahead_bytes <= room_bytes / 4
+        });
+        let (some, rest) = segments.split_at(fitting.count().max(1));
+        reader.prefetch(some);
+        let mut flow = ControlFlow::Continue(());
+        for segment in some {
+            if flow.is_continue() {
+                flow = read(segment)?;
+            }
+            passed_bytes += segment.bytes;
+            if passed_bytes > room_bytes / 4 * 3 {
+                reader.discard(segment);
+            }
+        }
+        segments = if flow.is_continue() { rest } else { &[] };
+    }
+    Ok(())
 }

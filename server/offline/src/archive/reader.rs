@@ -1,7 +1,7 @@
 //! Fetches, unseals and checks the objects of one timeline.
 //!
-//! A directory's objects are read in place. A bucket's are downloaded once, into a scratch
-//! directory, where those that were plain are sealed with its key.
+//! A directory's objects are read in place. A bucket's are downloaded into a scratch directory,
+//! where those that were plain are sealed with its key.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use quoin_archive::{Cause, Object, Timeline, Unusable, segment::Decoder};
 use quoin_base::error_chain::error_chain;
+use quoin_raft::storage::volume_available_bytes;
 use quoin_store::encryption::{self, BackupReader, BackupStream, BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image, ImportError};
 use quoin_store::mvcc::change_set::{Effect, Position};
@@ -116,7 +117,7 @@ impl Reader {
         std::thread::scope(|scope| {
             for object in objects
                 .iter()
-                .filter(|object| self.local_path(object).is_none())
+                .filter(|it| self.local_path(it).is_none() && !self.download_path(it).exists())
             {
                 let fetch = || drop(self.fetch(object, &mut |_| {}));
                 drop(std::thread::Builder::new().spawn_scoped(scope, fetch));
@@ -124,7 +125,12 @@ impl Reader {
         });
     }
 
-    /// Removes the download of an object that will not be read again.
+    /// What the scratch directory's volume has free; 0 if that cannot be read.
+    pub(super) fn available_bytes(&self) -> u64 {
+        volume_available_bytes(&self.scratch.path_of("")).unwrap_or(0)
+    }
+
+    /// Removes the download of an object. Another read fetches it again.
     pub(super) fn discard(&self, object: &Object) {
         // The scratch directory's removal tries again.
         let _ = fs::remove_file(self.download_path(object));

@@ -11,7 +11,7 @@ use quoin_store::backend::Table;
 use quoin_store::mvcc::{HashKv, Previous, WriteTransaction};
 
 use super::source::{Rows, Source, grant, put, revisions, rows};
-use crate::archive::{ArchiveError, Catalog, Fault, Target, choose, role};
+use crate::archive::{ArchiveError, Catalog, Fault, Past, Reader, Target, choose, role};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -256,4 +256,26 @@ fn a_segment_that_was_uploaded_again_does_not_displace_the_exact_ones() {
         (3, None)
     );
     assert_eq!(rows(&restored.store).len(), 3);
+}
+
+#[test]
+fn segments_that_find_no_room_are_downloaded_again() {
+    let (source, _) = random_history(0);
+    let mut catalog = source.catalog();
+    catalog.bases.truncate(1);
+    let total_bytes: u64 = catalog.segments.iter().map(|it| it.bytes).sum();
+    let save = |room_bytes| {
+        let work = tempfile::tempdir().unwrap();
+        let reader = Reader::new(source.timeline.clone(), source.key.clone(), work.path()).unwrap();
+        let mut past = Past::read(&catalog, &reader, Target::Latest, &mut |_| {}).unwrap();
+        past.room_bytes = room_bytes;
+        let mut file = Vec::new();
+        past.save(&mut file, &mut |_| {}).unwrap();
+        let scratch = work.path().read_dir().unwrap().next().unwrap().unwrap();
+        (scratch.path().read_dir().unwrap().count(), file)
+    };
+    let [none, some, all] = [0, total_bytes / 2, u64::MAX].map(save);
+    // The lock and the base stay.
+    assert!(none.0 == 2 && 2 < some.0 && some.0 < all.0);
+    assert!(none.1 == all.1 && some.1 == all.1);
 }
