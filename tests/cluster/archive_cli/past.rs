@@ -149,3 +149,26 @@ async fn every_verb_warns_of_a_distrusted_timeline() {
         site.says(line, 0, "quarantined as corrupt");
     }
 }
+
+#[tokio::test]
+async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
+    let (own, stranger) = tokio::join!(Site::start(Options::new(1)), Site::start(Options::new(1)));
+    own.write(&["put /a own"]).await;
+    // A time mark may follow its write by a second.
+    let refused = wait::until("a refusal", wait::DEADLINE, async || {
+        stranger.write(&["put /a strange"]).await;
+        let (url, archive) = (own.cluster.url(0), stranger.path("archive"));
+        let line = format!("revert /a --to=latest --archive={}", archive.display());
+        let mut preview =
+            crate::client_tls::command(&format!("--endpoints={url} {line} --dry-run"));
+        match crate::client_tls::finish(&mut preview, "") {
+            (1, _, errors) => Ok((line, errors)),
+            (_, _, errors) => Err(errors),
+        }
+    });
+    let (line, errors) = refused.await.unwrap();
+    assert!(errors.contains("does not descend"), "{errors}");
+    let advice = errors.split_whitespace().last().unwrap();
+    own.run(&format!("{line} {advice} --yes"), 0);
+    own.says("get /a", 0, "strange");
+}

@@ -6,14 +6,25 @@ use quoin_client::{Client, Error};
 use quoin_offline::archive::{Catalog, Role, view_from};
 use tonic::Code;
 
-/// Marks `catalogs` for a reader of the cluster's past, and returns the timeline that the cluster
-/// writes. `cluster` was read after the listing, and `named` is the value of `--timeline`.
+/// How the cluster relates to an archive.
+#[derive(Debug)]
+pub(crate) enum Place {
+    /// It writes the timeline with this id.
+    Writes(String),
+    /// It has its data from one of the timelines.
+    Descends,
+    /// It names none of them.
+    Unknown,
+}
+
+/// Marks `catalogs` for a reader of the cluster's past. `cluster` was read after the listing, and
+/// `named` is the value of `--timeline`.
 pub(crate) async fn locate(
     client: &Client,
     catalogs: &mut [Catalog],
     cluster: &ResponseHeader,
     named: Option<&str>,
-) -> Result<Option<String>, Error> {
+) -> Result<Place, Error> {
     let (own, sources) = match client.check_ancestry(AncestryRequest::default()).await {
         Ok(reply) => (reply.timeline, reply.source_timelines),
         Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => (
@@ -24,24 +35,24 @@ pub(crate) async fn locate(
     };
     let find = |id: &String| catalogs.iter().find(|it| it.id() == id);
     let Some(tip) = [&own].into_iter().chain(&sources).find_map(find) else {
-        return Ok(None);
+        return Ok(Place::Unknown);
     };
     // A clone goes on naming its original's timeline, unless it meets that in its own archive.
     let is_current = tip.id() == own
         && tip.end().revision <= cluster.revision
-        && !is_foreign(client, tip).await?;
+        && relation_of(client, tip).await? != Relation::Foreign;
     let id = tip.id().to_owned();
     view_from(catalogs, Some(&id));
     let current = catalogs.iter_mut().find(|it| is_current && it.id() == id);
-    Ok(current.map(|current| {
+    Ok(current.map_or(Place::Descends, |current| {
         // A forced clone has left this timeline, but the cluster has not.
         current.forked_after = None;
-        id
+        Place::Writes(id)
     }))
 }
 
-/// Whether the epochs show that the end of `catalog` is not in the cluster's history.
-async fn is_foreign(client: &Client, catalog: &Catalog) -> Result<bool, Error> {
+/// What the epochs say of the end of `catalog` and the cluster's history.
+pub(crate) async fn relation_of(client: &Client, catalog: &Catalog) -> Result<Relation, Error> {
     let end = catalog.head.as_ref().and_then(|head| head.point());
     let point = end.map(|end| HistoryPoint {
         term: end.epoch.term,
@@ -50,8 +61,10 @@ async fn is_foreign(client: &Client, catalog: &Catalog) -> Result<bool, Error> {
         index: end.position.index,
     });
     match client.check_ancestry(AncestryRequest { point }).await {
-        Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => Ok(false),
-        reply => Ok(reply?.relation() == Relation::Foreign),
+        Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => {
+            Ok(Relation::default())
+        }
+        reply => Ok(reply?.relation()),
     }
 }
 

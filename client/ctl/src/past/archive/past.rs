@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use quoin_client::proto::quoinapipb::RevisionAtRequest;
+use quoin_client::proto::quoinapipb::{Relation, RevisionAtRequest};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
     ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
 };
 use tonic::Code;
 
-use super::connected::locate;
+use super::connected::{Place, locate, relation_of};
 use super::point::{Point, describe_end, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
@@ -43,8 +43,7 @@ pub(crate) struct ArchivedPast {
     catalogs: Vec<Catalog>,
     /// Read after the listing, so no object of this cluster is beyond its revision.
     cluster: ResponseHeader,
-    /// The id of the timeline that the cluster writes, if the archive has that.
-    current: Option<String>,
+    place: Place,
     /// A key that the user may read.
     key: Bytes,
 }
@@ -71,12 +70,12 @@ impl ArchivedPast {
             .await?
             .header
             .unwrap_or_default();
-        let current = locate(client, &mut catalogs, &cluster, source.timeline.as_deref()).await?;
+        let place = locate(client, &mut catalogs, &cluster, source.timeline.as_deref()).await?;
         Ok(Some(Self {
             source,
             catalogs,
             cluster,
-            current,
+            place,
             key,
         }))
     }
@@ -132,11 +131,44 @@ impl ArchivedPast {
         {
             return Err(error.into());
         }
+        self.check_not_beside(client, catalog, target, &point)
+            .await?;
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain("That timeline is of another cluster, or from before a restore.");
         }
         Ok(State::Saved(pairs, point.position.revision))
+    }
+
+    /// Refuses the archive of a stranger, such as a drill, that ran beside this cluster. One that
+    /// ended before the cluster began may be that of its lost predecessor.
+    async fn check_not_beside(
+        &self,
+        client: &Client,
+        catalog: &Catalog,
+        target: Target,
+        point: &Point,
+    ) -> Result<(), Failure> {
+        if !matches!(self.place, Place::Unknown) || self.source.timeline.is_some() {
+            return Ok(());
+        }
+        let time = match target {
+            Target::Time(time) => time,
+            _ => point.time,
+        };
+        // Revision 1 is that of an empty store.
+        let has_run = revision_in_cluster(client, Target::Time(time)).await? > Some(1);
+        if !has_run || relation_of(client, catalog).await? == Relation::Ancestor {
+            return Ok(());
+        }
+        let text = "this cluster had data of its own at that time, and does not descend from any \
+                    timeline in this archive";
+        let mut failure = Failure::new(STATUS_ERROR, text);
+        failure.diagnosis = format!(
+            "Next: check the URL in --archive. To take another cluster's state, add --timeline={}",
+            catalog.id()
+        );
+        Err(failure)
     }
 
     /// Replaces the advice to take the end of another timeline, which a restore may have discarded.
@@ -174,8 +206,8 @@ impl ArchivedPast {
         let is_forced = |it: &Catalog| !it.has_source() && it.followed_until.is_none();
         let is_covered = match (is_after_end(catalog, target), marked) {
             // The timeline of a replaced cluster goes on for as long as that runs.
-            (false, _) => self.current.is_some() || marked <= Some(end),
-            _ if catalog.is_whole() && self.current.is_some() => true,
+            (false, _) => self.current().is_some() || marked <= Some(end),
+            _ if catalog.is_whole() && self.current().is_some() => true,
             (true, None) => {
                 catalog.is_whole()
                     || self.cluster.revision <= end && catalog.restored_from.is_none()
@@ -346,7 +378,7 @@ impl ArchivedPast {
     }
 
     fn is_current(&self, catalog: &Catalog) -> bool {
-        self.current.as_deref() == Some(catalog.id())
+        matches!(&self.place, Place::Writes(id) if id == catalog.id())
     }
 }
 

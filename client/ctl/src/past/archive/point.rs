@@ -13,7 +13,7 @@ use crate::past::moment::time_text;
 pub(crate) struct Point {
     pub(crate) timeline: String,
     pub(crate) position: Position,
-    time: i64,
+    pub(crate) time: i64,
     /// The target was a time after the timeline's last object.
     is_after_end: bool,
     is_distrusted: bool,
