@@ -140,9 +140,18 @@ async fn the_status_of_a_snapshot_fails_if_its_restore_would() {
     let mut bytes = fs::read(&path).unwrap();
     let value = bytes.windows(8).position(|it| it == b"precious").unwrap();
     bytes[value] ^= 1;
-    fs::write(&path, bytes).unwrap();
-    let (code, _, errors) = finish(&mut command(&status), "");
-    assert!(code == 1 && errors.contains("sha256"), "{errors}");
+    let length = bytes.len();
+    bytes.push(b'\n');
+    for (length, expected, text) in [
+        (length, 1, "sha256"),
+        (length + 1, 1, "bytes follow its end"),
+        (length - 1, 1, "cut off"),
+        (length - 32, 0, "has no SHA-256"),
+    ] {
+        fs::write(&path, &bytes[..length]).unwrap();
+        let (code, _, errors) = finish(&mut command(&status), "");
+        assert!(code == expected && errors.contains(text), "{errors}");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use quoin_offline::{EtcdFile, HashCheck, etcd_file_status};
+use quoin_offline::{HashCheck, etcd_file_status};
 
 use crate::failure::Failure;
 use crate::files::new_member::Target;
@@ -21,9 +21,8 @@ pub(super) async fn status(flags: Flags<'_>) -> Result<(), Failure> {
         let status = etcd_file_status(&path, key.as_ref()).map_err(|error| failure(&error))?;
         printer.print(&Reply::FileStatus(status))?;
         // etcdutl passes a file here that its restore refuses.
-        let verified =
-            EtcdFile::open_with(&path, key.as_ref()).and_then(|file| file.verify_hash_if_present());
-        verified.map_err(|error| failure(&error))
+        let opened = crate::files::open_backup(&path, key.as_ref());
+        opened.map(drop).map_err(|error| failure(&error))
     })
     .await
 }

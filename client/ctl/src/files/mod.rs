@@ -9,4 +9,4 @@ pub(crate) mod restore_once;
 mod series;
 mod uncached;
 
-pub(crate) use offline::{aside, failure, key, reporter};
+pub(crate) use offline::{aside, failure, key, open_backup, reporter};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quoin_offline::{KeyFile, Progress};
+use quoin_offline::{EtcdFile, ImportError, KeyFile, Progress};
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -65,4 +65,17 @@ pub(crate) fn key(flags: Flags<'_>) -> Result<Option<KeyFile>, Failure> {
 pub(crate) fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
     let text = quoin_base::error_chain::error_chain(error);
     Failure::new(STATUS_ERROR, text)
+}
+
+/// Opens a snapshot or a member's `db`, and checks its SHA-256 or warns that it has none. Blocks.
+pub(crate) fn open_backup(path: &Path, key: Option<&KeyFile>) -> Result<EtcdFile, ImportError> {
+    let file = EtcdFile::open_with(path, key)?;
+    file.verify_hash_if_present()?;
+    if !file.has_hash() {
+        crate::complain(
+            "Warning: the file has no SHA-256, so damage may go unnoticed. It is a member's own \
+             file, or a snapshot that was cut off, and restores only with --skip-hash-check.",
+        );
+    }
+    Ok(file)
 }

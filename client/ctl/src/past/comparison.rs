@@ -9,7 +9,6 @@ use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use quoin_client::proto::quoinapipb::{Change, DiffRequest};
 use quoin_client::{Client, Get, KeyValue, ServerErrorKind};
-use quoin_offline::EtcdFile;
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -129,8 +128,7 @@ fn read_backup(flags: Flags<'_>, path: &Path, request: &DiffRequest) -> Result<S
     let _progress = Progress::start("comparing");
     let key = crate::files::key(flags)?;
     let read = || {
-        let file = EtcdFile::open_with(path, key.as_ref())?;
-        file.verify_hash_if_present()?;
+        let file = crate::files::open_backup(path, key.as_ref())?;
         file.pairs(request.key.clone(), request.range_end.clone())
     };
     let saved = read().map_err(|error| Failure::new(STATUS_ERROR, error_chain(&error)))?;

@@ -58,6 +58,12 @@ pub enum ImportError {
     /// There is no SHA-256 behind the image. Text: etcdutl 3.7.
     #[error("snapshot missing hash but --skip-hash-check=false")]
     NoHash,
+    /// The length is neither that of whole pages, nor that of pages and a SHA-256.
+    #[error(
+        "the file is cut off, or bytes follow its end, so its SHA-256 cannot be checked; use \
+         another copy, or restore this one with --skip-hash-check"
+    )]
+    OddLength,
     /// The SHA-256 is that of other bytes. Text: etcdutl 3.7.
     #[error("expected sha256 {expected:?}, got {found:?}")]
     WrongHash {

@@ -120,11 +120,12 @@ impl EtcdFile {
     /// As [`Self::verify_hash`], but a file without a hash passes.
     ///
     /// # Errors
-    /// The hash is another one, or the file cannot be read.
+    /// The hash is another one or was displaced, or the file cannot be read.
     pub fn verify_hash_if_present(&self) -> Result<(), ImportError> {
         match self.has_trailer {
             true => self.verify_hash(),
-            false => Ok(()),
+            false if self.content_bytes.is_multiple_of(512) => Ok(()),
+            false => Err(ImportError::OddLength),
         }
     }
 
