@@ -217,6 +217,14 @@ groups:
           summary: "{{ $labels.instance }}: a volume has {{ $value | humanize1024 }}B free, and the member stops when it is full."
           runbook: docs/runbook.md#quoinvolumefull
 
+      - alert: quoinVolumeTooSmall
+        expr: quoin_volume_shortfall_bytes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the data volume lacks {{ $value | humanize1024 }}B to receive a snapshot or to restore."
+          runbook: docs/runbook.md#quoinvolumetoosmall
+
       - alert: quoinCertificateExpiresSoon
         expr: quoin_tls_certificate_expiry_days < 30
         labels: {severity: warning}

@@ -273,7 +273,7 @@ async fn status_reports_the_quota_as_etcd_does() {
 async fn the_quota_is_no_larger_than_the_volume() {
     let flag = format!("--quota-backend-bytes={}", 1_i64 << 60);
     let cluster = Cluster::start(Options::new(1).flags([flag])).await.unwrap();
-    crate::managed::wait_logged(&cluster, "too small for the settings").await;
+    crate::managed::wait_logged(&cluster, "too small for the quota").await;
     let volume = rustix::fs::statvfs(&cluster.member(0).unwrap().data).unwrap();
     let quota_bytes = cluster.status(0).await.unwrap().db_size_quota as u64;
     assert!((1..volume.f_blocks * volume.f_frsize).contains(&quota_bytes));
@@ -308,6 +308,13 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
     };
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     assert!(count > 100, "{count}");
+    let mut status = crate::client_tls::command(&format!("--endpoints={} status", cluster.url(0)));
+    let told = || {
+        crate::client_tls::finish(&mut status, "")
+            .1
+            .contains("data twice")
+    };
+    wait::until_true("the warning", LIMIT, told).await.unwrap();
     let compaction = CompactionRequest {
         revision: revision(&cluster, 0).await,
         physical: true,

@@ -37,6 +37,10 @@ impl Volume {
         );
         (bytes > 0).then_some(Self { device, bytes })
     }
+
+    fn is_shared_with(self, other: Option<Self>) -> bool {
+        other.is_some_and(|it| it.device == self.device)
+    }
 }
 
 /// The settings that bound a member's files.
@@ -49,6 +53,15 @@ struct Limits {
 }
 
 impl Limits {
+    fn of(config: &ServerConfig) -> Self {
+        Self {
+            quota_bytes: config.quota.bytes_max(),
+            hot_bytes: config.backend.hot_bytes_max,
+            kept_bytes: config.wal_kept_bytes_max,
+            segment_bytes: config.wal_segment_bytes,
+        }
+    }
+
     /// The log at its longest, with a segment that is partly purged and a spare one.
     fn log_bytes(self) -> u64 {
         (self.kept_bytes.saturating_add(self.segment_bytes)).saturating_mul(2)
@@ -77,7 +90,7 @@ impl Limits {
             self = self.with_log_within(log.bytes / 4 * 3);
         }
         let Some(data) = data else { return self };
-        let has_log = log.is_some_and(|it| it.device == data.device);
+        let has_log = data.is_shared_with(log);
         if self.quota_bytes <= data.bytes.saturating_sub(self.overhead_bytes(has_log)) {
             return self;
         }
@@ -92,33 +105,48 @@ impl Limits {
     }
 }
 
+/// Those of the data and of the log. Blocks.
+fn volumes(config: &ServerConfig) -> (Option<Volume>, Option<Volume>) {
+    let is_on_disk = config.backend.engine != Some(Engine::Memory);
+    let data = Volume::of(&config.member_directory()).filter(|_| is_on_disk);
+    (data, Volume::of(&config.wal_directory))
+}
+
+/// How much larger the data volume must be to hold `data_bytes` twice, as a member does while it
+/// receives a snapshot or restores. A quota that ensured this would stop clusters that work. Blocks.
+pub(super) fn shortfall_bytes(config: &ServerConfig, data_bytes: u64) -> Option<u64> {
+    let (data, log) = volumes(config);
+    let (data, limits) = (data?, Limits::of(config).within(data, log));
+    let overhead_bytes = limits.overhead_bytes(data.is_shared_with(log));
+    let needed_bytes = overhead_bytes.saturating_add(2 * data_bytes);
+    Some(needed_bytes.saturating_sub(data.bytes))
+}
+
 /// Returns `config`, with lower limits if its volumes need them. Blocks.
 pub(super) fn fit(config: Arc<ServerConfig>) -> Arc<ServerConfig> {
     if config.quota == Quota::Disabled {
         return config;
     }
-    let asked = Limits {
-        quota_bytes: config.quota.bytes_max(),
-        hot_bytes: config.backend.hot_bytes_max,
-        kept_bytes: config.wal_kept_bytes_max,
-        segment_bytes: config.wal_segment_bytes,
-    };
-    let is_on_disk = config.backend.engine != Some(Engine::Memory);
-    let data = Volume::of(&config.member_directory()).filter(|_| is_on_disk);
-    let log = Volume::of(&config.wal_directory);
+    let (asked, (data, log)) = (Limits::of(&config), volumes(&config));
     let limits = asked.within(data, log);
     if limits == asked {
         return config;
     }
-    tracing::warn!(
+    tracing::info!(
         data_volume_bytes = data.map(|it| it.bytes),
         log_volume_bytes = log.map(|it| it.bytes),
-        "quota-backend-bytes" = limits.quota_bytes,
         "backend-hot-bytes" = limits.hot_bytes,
         "wal-kept-bytes" = limits.kept_bytes,
         "wal-segment-bytes" = limits.segment_bytes,
-        "a volume is too small for the settings, so these apply; enlarge it, and restart the member"
+        "fitted the limits to the volumes"
     );
+    if limits.quota_bytes < asked.quota_bytes {
+        tracing::warn!(
+            "quota-backend-bytes" = limits.quota_bytes,
+            "the data volume is too small for the quota, so a lower one applies; enlarge the \
+             volume, and restart the member"
+        );
+    }
     let mut config = Arc::unwrap_or_clone(config);
     config.quota = Quota::Bytes(limits.quota_bytes);
     config.backend.hot_bytes_max = limits.hot_bytes;

@@ -14,7 +14,12 @@ use quoin_store::backend::Backend;
 const INODES_MIN: u64 = 16;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics, tasks: &TaskSet) {
+pub(super) fn export(
+    config: &Arc<ServerConfig>,
+    backend: &Backend,
+    metrics: &Metrics,
+    tasks: &TaskSet,
+) {
     let step_time = backend.step_timer();
     metrics.add_source(
         SourceKind::Gauge,
@@ -32,6 +37,18 @@ pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics
         "Free bytes on the volume of the data or of the log, whichever has fewer; 0 without inodes.",
         &[],
         sampled(tasks, "free space", MEASURE_INTERVAL, measure(), measure),
+    );
+    let (config, backend) = (Arc::clone(config), backend.clone());
+    let measure = move || {
+        let bytes = super::volume_limits::shortfall_bytes(&config, backend.sizes().in_use_bytes);
+        bytes.map_or(f64::NAN, |it| it as f64)
+    };
+    metrics.add_source(
+        SourceKind::Gauge,
+        "quoin_volume_shortfall_bytes",
+        "Bytes that the data volume lacks to hold the data twice, as a snapshot or a restore needs.",
+        &[],
+        sampled(tasks, "volume size", MEASURE_INTERVAL, measure(), measure),
     );
 }
 

@@ -125,6 +125,7 @@ async fn without_a_quorum(member: Target<'_>, cluster: &Cluster, position: usize
     member.rises("quoin_backend_step_seconds").await;
     member.rises("quoin_stall_seconds").await;
     member.constant("quoin_volume_available_bytes", 1e6..).await;
+    member.constant("quoin_volume_shortfall_bytes", ..1.0).await;
 }
 
 pub(super) async fn a_state_differs(observer: &Observer) {

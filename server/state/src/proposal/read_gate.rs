@@ -150,7 +150,6 @@ impl ReadGate {
     ///
     /// # Errors
     /// The member stops.
-    #[doc(hidden)]
     pub async fn pass_across_elections(&self) -> Result<(), ReadError> {
         loop {
             match self.pass().await {

@@ -54,6 +54,7 @@ tests:
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
       - {series: 'quoin_backend_step_seconds{job="hung"}', values: 0+240x2600}
       - {series: 'quoin_volume_available_bytes{job="full"}', values: 100000000+0x2600}
+      - {series: 'quoin_volume_shortfall_bytes{job="small"}', values: 9+0x2600}
       - {series: 'quoin_stall_seconds{job="stuck", part="raft"}', values: 40+0x2600}
       - {series: 'quoin_self_repair_timestamp_seconds{job="today"}', values: 600000+0x2600}
       - {series: 'quoin_space_compactions_total{job="tight"}', values: 0+1x2600}
@@ -76,6 +77,7 @@ tests:
           - {labels: '{alertname="quoinSelfRepaired", job="today"}', value: 1}
           - {labels: '{alertname="quoinHistoryCutShort", job="tight"}', value: 1}
           - {labels: '{alertname="quoinVolumeFull", job="full"}', value: 1}
+          - {labels: '{alertname="quoinVolumeTooSmall", job="small"}', value: 1}
           - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}
           - {labels: '{alertname="quoinHistoryForked", job="split"}', value: 1}
           - {labels: '{alertname="quoinUpgradeNotFinalized", job="waits"}', value: 1}

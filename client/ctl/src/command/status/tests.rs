@@ -48,6 +48,8 @@ fn each_metric_has_its_finding() {
         ("quoin_volume_available_bytes 134217728", ""),
         ("quoin_volume_available_bytes NaN", ""),
         ("quoin_volume_available_bytes 134217727", "volume-full"),
+        ("quoin_volume_shortfall_bytes NaN", ""),
+        ("quoin_volume_shortfall_bytes 1", "volume-small"),
         (r#"quoin_tls_reload_failing{side="peer"} 1"#, "tls-reload"),
         ("quoin_encryption_key_file_failing 1", "key-file"),
         ("quoin_audit_failing 1", "audit-log"),
