@@ -2,8 +2,8 @@
 //!
 //! Leader only: expiring leases, compacting automatically, deciding the
 //! feature level, marking time, archiving, asking for comparisons of the state. Every member:
-//! publishing its own attributes, and acting on comparisons. All of it goes through the log
-//! like a client's request, so a duty carried out twice, or by a leader that was
+//! publishing its own attributes, raising NOSPACE, and acting on comparisons. All of it goes through
+//! the log like a client's request, so a duty carried out twice, or by a leader that was
 //! just deposed, does no harm.
 
 mod agreement;
@@ -15,6 +15,7 @@ mod hashing;
 mod initial_check;
 mod lease_expiry;
 mod publish;
+mod quota_alarm;
 mod space;
 mod time_marks;
 
@@ -38,6 +39,7 @@ pub fn spawn(
         let space = space::run(own(), archive.clone(), Arc::clone(metrics));
         tasks.spawn_until_stopped("space", space);
     }
+    tasks.spawn_until_stopped("quota", quota_alarm::run(own(), Arc::clone(metrics)));
     let (metrics, mode) = (Arc::clone(metrics), config.auto_compaction);
     tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));
     tasks.spawn_until_stopped("auth warning", auth_warning::run(replica.auth.clone()));
