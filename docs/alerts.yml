@@ -132,7 +132,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is about to refuse writes. Compact, or raise --quota-backend-bytes."
+          summary: "{{ $labels.instance }} is about to refuse writes. Compact, or raise --quota-backend-bytes and the volume's size."
           runbook: docs/runbook.md#etcddatabasequotalowspace
 
       # Drop this rule if the quota is disabled: the metric is -1 then.

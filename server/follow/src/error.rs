@@ -179,7 +179,7 @@ pub enum Error {
     Io(#[from] std::io::Error),
     #[error(
         "the source's snapshot has {total_bytes} bytes, and the leader's volume can spare \
-         {room_bytes}; make room"
+         {room_bytes} beyond a reserve of 256 MiB; make room"
     )]
     NoRoom { total_bytes: u64, room_bytes: u64 },
     #[error("cannot read the source's snapshot")]

@@ -347,7 +347,7 @@ impl Local {
             .map(|quota| {
                 format!(
                     "this cluster uses {bytes} bytes of its quota of {quota}; raise \
-                 --quota-backend-bytes"
+                     --quota-backend-bytes, on volumes of three times that size"
                 )
             });
         let requires_auth = self.link.as_ref().is_some_and(|it| it.source.requires_auth);

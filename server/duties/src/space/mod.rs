@@ -120,7 +120,8 @@ impl Duty {
                     revision,
                     used_bytes,
                     history_seconds = kept.unwrap_or_default().as_secs(),
-                    "compacted early to make room; for more history raise --quota-backend-bytes"
+                    "compacted early to make room; for more history raise --quota-backend-bytes, \
+                     on volumes of three times that size"
                 );
             }
         }

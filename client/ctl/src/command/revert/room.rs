@@ -120,8 +120,8 @@ impl Growth {
         (left_bytes <= bytes).then(|| {
             format!(
                 "the revert needs {bytes} bytes, and {limit} leaves {left_bytes} on member \
-                 {member_id:x}; raise --quota-backend-bytes, because a compaction would drop the \
-                 old values"
+                 {member_id:x}; raise --quota-backend-bytes (on volumes of three times that size), \
+                 because a compaction would drop the old values"
             )
         })
     }
