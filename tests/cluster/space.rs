@@ -279,8 +279,8 @@ async fn the_quota_is_no_larger_than_the_volume() {
     assert!((1..volume.f_blocks * volume.f_frsize).contains(&quota_bytes));
 }
 
-#[tokio::test]
-async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
+/// One member on a volume of 100 MiB; `None` if this system cannot make one.
+async fn on_a_small_volume() -> Option<Cluster> {
     const UNSHARE: &str = "unshare --map-root-user --mount";
     let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
     let probed = std::process::Command::new("sh")
@@ -288,7 +288,7 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
         .output();
     if !probed.unwrap().status.success() {
         eprintln!("skipped: this system allows no mount namespace");
-        return;
+        return None;
     }
     let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
     let data = cluster.member(0).unwrap().data.clone();
@@ -298,7 +298,14 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
     cluster.set_binary(server_behind(&prefix, data.with_extension("sh")));
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
+    Some(cluster)
+}
 
+#[tokio::test]
+async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
+    let Some(cluster) = on_a_small_volume().await else {
+        return;
+    };
     let mut count = 0;
     let refusal = loop {
         match put_value(&cluster, "k", count).await {
@@ -329,4 +336,60 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
     })
     .await
     .unwrap();
+}
+
+#[tokio::test]
+async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
+    let Some(cluster) = on_a_small_volume().await else {
+        return;
+    };
+    let mut kv = cluster.kv(0).unwrap();
+    for count in 0_u64.. {
+        let key = [&b"junk/"[..], &incompressible(count, 100_000)].concat();
+        let request = PutRequest {
+            key: key.into(),
+            ..PutRequest::default()
+        };
+        if let Err(refusal) = kv.put(request).await {
+            assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+            break;
+        }
+    }
+    let run = |line: &str| {
+        let line = format!(
+            "--endpoints={} --command-timeout=60s {line}",
+            cluster.url(0)
+        );
+        crate::client_tls::succeed(&mut crate::client_tls::command(&line))
+    };
+    run("del junk/ --prefix");
+    // It makes a checkpoint first.
+    run("defrag");
+    run(&format!(
+        "compaction --physical {}",
+        revision(&cluster, 0).await
+    ));
+    let taken = wait::until("a write is taken again", LIMIT, async || {
+        run("alarm disarm");
+        kv.put(crate::support::put_request("k", "")).await
+    });
+    taken.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_follower_with_a_lower_quota_raises_the_alarm_without_a_client_of_its_own() {
+    let mut cluster = Cluster::prepare(Options::new(2)).unwrap();
+    (cluster.set_flags(1, &["--quota-backend-bytes=1000000"])).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let refused = wait::until("the alarm", LIMIT, async || {
+        put_value(&cluster, "k", 0)
+            .await
+            .err()
+            .ok_or("a put was taken")
+    });
+    assert_eq!(refused.await.unwrap().code(), Code::ResourceExhausted);
+    let follower = cluster.status(1).await.unwrap().header.unwrap().member_id;
+    let errors = cluster.status(0).await.unwrap().errors;
+    assert!(errors[0].contains(&follower.to_string()), "{errors:?}");
 }

@@ -112,14 +112,12 @@ fn volumes(config: &ServerConfig) -> (Option<Volume>, Option<Volume>) {
     (data, Volume::of(&config.wal_directory))
 }
 
-/// How much larger the data volume must be to hold `data_bytes` twice, as a member does while it
-/// receives a snapshot or restores. A quota that ensured this would stop clusters that work. Blocks.
-pub(super) fn shortfall_bytes(config: &ServerConfig, data_bytes: u64) -> Option<u64> {
+/// What the data volume can hold of the backend's files. Blocks.
+pub(super) fn capacity_bytes(config: &ServerConfig) -> Option<u64> {
     let (data, log) = volumes(config);
     let (data, limits) = (data?, Limits::of(config).within(data, log));
     let overhead_bytes = limits.overhead_bytes(data.is_shared_with(log));
-    let needed_bytes = overhead_bytes.saturating_add(2 * data_bytes);
-    Some(needed_bytes.saturating_sub(data.bytes))
+    Some(data.bytes.saturating_sub(overhead_bytes))
 }
 
 /// Returns `config`, with lower limits if its volumes need them. Blocks.

@@ -1,11 +1,12 @@
 //! Exports what would stop the member's next write: a volume that is full, or one that hangs.
+//! The backend also learns from here that its volume has grown.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quoin_base::config::ServerConfig;
+use quoin_base::config::{Quota, ServerConfig};
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::{blocking, task_set::TaskSet};
 use quoin_raft::storage::volume_available_bytes;
@@ -40,8 +41,14 @@ pub(super) fn export(
     );
     let (config, backend) = (Arc::clone(config), backend.clone());
     let measure = move || {
-        let bytes = super::volume_limits::shortfall_bytes(&config, backend.sizes().in_use_bytes);
-        bytes.map_or(f64::NAN, |it| it as f64)
+        let Some(capacity_bytes) = super::volume_limits::capacity_bytes(&config) else {
+            return f64::NAN;
+        };
+        if config.quota != Quota::Disabled {
+            backend.note_capacity(capacity_bytes);
+        }
+        // A quota that ensured room for a second copy would stop clusters that work.
+        (2 * backend.sizes().in_use_bytes).saturating_sub(capacity_bytes) as f64
     };
     metrics.add_source(
         SourceKind::Gauge,

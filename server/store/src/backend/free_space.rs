@@ -36,6 +36,17 @@ impl Backend {
             .store(quota_bytes, Ordering::Relaxed);
     }
 
+    /// Has the quota keep room to delete all keys, within `capacity_bytes` of files.
+    #[doc(hidden)]
+    pub fn note_capacity(&self, capacity_bytes: u64) {
+        (self.shared().space.capacity_bytes).store(capacity_bytes.max(1), Ordering::Relaxed);
+    }
+
+    /// So many keys are alive.
+    pub(crate) fn note_keys(&self, count: usize) {
+        (self.shared().space.keys_count).store(count as u64, Ordering::Relaxed);
+    }
+
     /// Has the quota keep no room for the log, if `directory` is on another volume. Blocks.
     #[doc(hidden)]
     pub fn note_log_directory(&self, directory: &Path) {

@@ -48,6 +48,7 @@ impl Store {
     pub fn open(backend: Backend) -> Result<Self, Error> {
         let epochs = Epochs::default();
         let published = Published::recover(&backend, epochs.begin())?;
+        backend.note_keys(published.index.read().alive_count());
         Ok(Self {
             shared: Arc::new(Shared {
                 backend,
@@ -89,6 +90,7 @@ impl Store {
         let epochs = &self.shared.epochs;
         // Takes long, and holds nobody up: no step begins since `hold_readers`.
         let published = Published::recover(&self.shared.backend, epochs.begin())?;
+        (self.shared.backend).note_keys(published.index.read().alive_count());
         let mut compactor = self.shared.compactor.lock();
         *compactor = Compactor::new(published.compact_revision);
         self.shared.compaction_hashes.lock().clear();
@@ -277,6 +279,9 @@ impl Shared {
         let before = self.published.load_full();
         debug_assert!(before.revision <= revision);
         debug_assert!(before.compact_revision <= compact_revision);
+        if before.revision < revision {
+            self.backend.note_keys(before.index.read().alive_count());
+        }
         let epoch = if before.compact_revision == compact_revision {
             Arc::clone(&before.epoch)
         } else {

@@ -24,6 +24,7 @@ use super::page::PageMap;
 use super::recycle::{RETRY_PAUSE, Recycling};
 use super::scrub::Scrub;
 use super::shared::Shared;
+use super::space::with_slack;
 use crate::backend::engine::EngineTable;
 use crate::backend::engine::state_directory::Current;
 use crate::backend::error::Error;
@@ -226,13 +227,27 @@ impl Checkpointer {
     ) -> Result<(), Error> {
         let hot_bytes = job.view.checkpoint_bytes() as u64;
         let rewritten_bytes = effort.budget_bytes.min(hot_bytes + SPACE_RESERVE_BYTES);
-        let needed_bytes = room_for(hot_bytes);
+        let needed_bytes = self.room_to_write(&job.view);
         // While a reader keeps the old blocks, repacking only takes room.
         if available_bytes < needed_bytes + 2 * rewritten_bytes + 2 * job.plan.held_bytes {
             job.plan.runs.retain(|run| !run.iter().any(Victim::is_live));
             self.collect_not_before = Some(Instant::now() + RETRY_PAUSE);
         }
         self.shared.check_space(available_bytes, needed_bytes)
+    }
+
+    /// The free space without which no checkpoint of `view` begins. Only a large delete exceeds the
+    /// limit of unwritten bytes. With a block file its size on disk is known well, and twice that
+    /// would stop members that have room.
+    pub(super) fn room_to_write(&self, view: &View) -> u64 {
+        let hot_bytes = view.checkpoint_bytes() as u64;
+        let hot_bytes_max = self.shared.config.hot_bytes_max as u64;
+        if hot_bytes <= hot_bytes_max || !self.has_file() {
+            return room_for(hot_bytes);
+        }
+        let (after, to) = (view.checkpointed, view.last_revision());
+        let stored_bytes = view.segments.sum(after, to, HotItem::stored_bytes) as u64;
+        room_for(hot_bytes_max) + with_slack(stored_bytes.saturating_sub(hot_bytes_max))
     }
 
     /// What the state consists of once `plan` is carried out and these blocks are added.

@@ -363,6 +363,11 @@ impl Collector {
         (live / u128::from(self.total_bytes.max(1))) as u64
     }
 
+    /// About what a tombstone of the average key takes: it has its key twice too.
+    pub(super) fn tombstone_bytes(&self) -> u64 {
+        2 * self.key_row_bytes / self.records_count.max(1)
+    }
+
     /// Bytes of all blocks and key rows.
     pub(super) fn total_bytes(&self) -> u64 {
         self.total_bytes

@@ -56,7 +56,7 @@ enum Phase {
 impl Checkpointer {
     /// Begins one, for these waiters. They are refused if its checkpoint would stop the member.
     pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
-        let needed_bytes = room_for(self.shared.view.load().checkpoint_bytes() as u64);
+        let needed_bytes = self.room_to_write(&self.shared.view.load());
         let available_bytes = self.make_room();
         if let Err(error) = available_bytes.and_then(|it| self.shared.check_space(it, needed_bytes))
         {

@@ -43,6 +43,11 @@ pub(crate) struct Space {
     counted_disk_bytes: AtomicU64,
     /// The part of `live_bytes` that repeats the keys, which etcd stores once.
     repeated_bytes: AtomicU64,
+    /// What deleting one key adds to the files, and how many keys there are to delete.
+    tombstone_bytes: AtomicU64,
+    pub(crate) keys_count: AtomicU64,
+    /// What the volume can hold of the files; 0 if that is not known.
+    pub(crate) capacity_bytes: AtomicU64,
     /// The part of the bytes in memory that a compaction has discarded.
     dead_hot_bytes: AtomicU64,
     /// Whether the volume has too little room to give space back, and for the log.
@@ -89,6 +94,8 @@ impl Space {
             .store(collector.pending_bytes, Ordering::Relaxed);
         self.repeated_bytes
             .store(collector.repeated_bytes(), Ordering::Relaxed);
+        self.tombstone_bytes
+            .store(collector.tombstone_bytes(), Ordering::Relaxed);
         self.block_bytes
             .store(collector.total_bytes(), Ordering::Relaxed);
     }
@@ -127,11 +134,21 @@ impl Space {
     pub(crate) fn charged_bytes(&self, hot_bytes: u64) -> u64 {
         let dead_bytes = self.dead_hot_bytes.load(Ordering::Relaxed);
         let sizes = self.sizes(hot_bytes.saturating_sub(dead_bytes));
-        match self.is_cramped() {
+        let charged_bytes = match self.is_cramped() {
             true => sizes.allocated_bytes,
             false => (sizes.in_use_bytes + BASE_FREE_BYTES)
                 .saturating_sub(self.repeated_bytes.load(Ordering::Relaxed)),
-        }
+        };
+        // The cure for NOSPACE is to delete, which takes room before a compaction frees any. So
+        // the quota is used up at the latest when the data and its tombstones fill the volume.
+        let spare_bytes = match self.capacity_bytes.load(Ordering::Relaxed) {
+            0 => return charged_bytes,
+            bytes => bytes.saturating_sub(self.quota_bytes.load(Ordering::Relaxed)),
+        };
+        let keys_count = self.keys_count.load(Ordering::Relaxed);
+        let tombstones_bytes =
+            with_slack(keys_count * self.tombstone_bytes.load(Ordering::Relaxed));
+        charged_bytes.max((sizes.in_use_bytes + tombstones_bytes).saturating_sub(spare_bytes))
     }
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
@@ -162,6 +179,11 @@ impl Space {
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
+}
+
+/// The room for `bytes` of tombstones in a block file and its key rows.
+pub(super) fn with_slack(bytes: u64) -> u64 {
+    bytes + bytes / 8
 }
 
 /// What records in memory take at most as blocks: the headers come on top.
