@@ -244,34 +244,28 @@ impl<'a> Past<'a> {
     }
 }
 
-/// Passes `segments` to `read`, with downloads of about `room_bytes` at most. The first segments
-/// stay in three quarters of that for the next pass, and the others go through the last quarter.
+/// Passes `segments` to `read`. The downloads of the first `room_bytes` stay for the next pass.
 fn walk(
     reader: &Reader,
-    mut segments: &[Object],
+    segments: &[Object],
     room_bytes: u64,
     mut read: impl FnMut(&Object) -> Result<ControlFlow<()>, ArchiveError>,
 ) -> Result<(), ArchiveError> {
-    let mut passed_bytes = 0;
-    while !segments.is_empty() {
-        let mut ahead_bytes = 0;
-        let fitting = segments.iter().take(DOWNLOADS_MAX).take_while(|segment| {
-            ahead_bytes += segment.bytes;
-            ahead_bytes <= room_bytes / 4
-        });
-        let (some, rest) = segments.split_at(fitting.count().max(1));
+    let (mut passed_bytes, mut flow) = (0, ControlFlow::Continue(()));
+    for some in segments.chunks(DOWNLOADS_MAX) {
         reader.prefetch(some);
-        let mut flow = ControlFlow::Continue(());
         for segment in some {
             if flow.is_continue() {
                 flow = read(segment)?;
             }
             passed_bytes += segment.bytes;
-            if passed_bytes > room_bytes / 4 * 3 {
+            if passed_bytes > room_bytes {
                 reader.discard(segment);
             }
         }
-        segments = if flow.is_continue() { rest } else { &[] };
+        if flow.is_break() {
+            break;
+        }
     }
     Ok(())
 }

@@ -112,13 +112,19 @@ impl Reader {
         decoded.map_err(|error| self.damaged(segment, &error_chain(&error)))
     }
 
-    /// Downloads up to [`DOWNLOADS_MAX`] objects at once. A later read meets any error again.
+    /// Downloads up to [`DOWNLOADS_MAX`] objects at once, into a quarter of the free space at most.
+    /// A later read meets any error again.
     pub(super) fn prefetch(&self, objects: &[Object]) {
+        let (room_bytes, mut bytes) = (self.available_bytes() / 4, 0);
+        let missing = objects
+            .iter()
+            .filter(|it| self.local_path(it).is_none() && !self.download_path(it).exists());
+        let fitting = missing.take_while(|object| {
+            bytes += object.bytes;
+            bytes <= room_bytes
+        });
         std::thread::scope(|scope| {
-            for object in objects
-                .iter()
-                .filter(|it| self.local_path(it).is_none() && !self.download_path(it).exists())
-            {
+            for object in fitting {
                 let fetch = || drop(self.fetch(object, &mut |_| {}));
                 drop(std::thread::Builder::new().spawn_scoped(scope, fetch));
             }
