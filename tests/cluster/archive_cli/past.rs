@@ -154,21 +154,31 @@ async fn every_verb_warns_of_a_distrusted_timeline() {
 async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
     let (own, stranger) = tokio::join!(Site::start(Options::new(1)), Site::start(Options::new(1)));
     own.write(&["put /a own"]).await;
-    // A time mark may follow its write by a second.
-    let refused = wait::until("a refusal", wait::DEADLINE, async || {
-        stranger.write(&["put /a strange"]).await;
-        let (url, archive) = (own.cluster.url(0), stranger.path("archive"));
-        let line = format!("revert /a --to=latest --archive={}", archive.display());
-        let mut preview =
-            crate::client_tls::command(&format!("--endpoints={url} {line} --dry-run"));
-        match crate::client_tls::finish(&mut preview, "") {
-            (1, _, errors) => Ok((line, errors)),
-            (_, _, errors) => Err(errors),
-        }
-    });
-    let (line, errors) = refused.await.unwrap();
+    stranger.write(&["put /a strange"]).await;
+    let archive = stranger.path("archive");
+    let line = format!("revert /a --to=2 --archive={}", archive.display());
+    let (_, errors) = own.run(&format!("{line} --yes"), 1);
     assert!(errors.contains("does not descend"), "{errors}");
     let advice = errors.split_whitespace().last().unwrap();
     own.run(&format!("{line} {advice} --yes"), 0);
     own.says("get /a", 0, "strange");
+}
+
+#[tokio::test]
+async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
+    let mut own = Site::start(Options::new(1)).await;
+    own.write(&["put /a shared"]).await;
+    own.cluster.terminate(0).await.unwrap();
+    let mut clone = Site::prepare(Options::new(1));
+    let [from, to] = [&own, &clone].map(|it| it.cluster.member(0).unwrap().data.clone());
+    let mut copy = std::process::Command::new("cp");
+    assert!(copy.arg("-aT").args([from, to]).status().unwrap().success());
+    for (site, line) in [(&mut own, "put /a own"), (&mut clone, "put /a clone")] {
+        site.cluster.start_all().unwrap();
+        site.cluster.wait_ready().await.unwrap();
+        site.write(&[line]).await;
+    }
+    let archive = clone.path("archive");
+    let line = format!("revert /a --to=3 --yes --archive={}", archive.display());
+    own.says(&line, 1, "does not descend");
 }

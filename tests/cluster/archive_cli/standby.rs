@@ -485,3 +485,22 @@ async fn a_standby_of_a_restored_cluster_that_never_took_over_doubts_the_old_own
     take_over(&site, &mut standby).await;
     site.says("archive list archive", 0, "may continue timeline");
 }
+
+#[tokio::test]
+async fn a_promoted_standby_with_its_own_archive_reverts_from_its_primarys() {
+    let mut site = Site::start(Options::new(1)).await;
+    let own = tempfile::tempdir().unwrap();
+    let standby = follow(
+        &site,
+        &[&format!("--archive=file://{}", own.path().display())],
+    )
+    .await;
+    site.write(&["put k good", "put k bad"]).await;
+    promote(&mut site, &standby).await;
+    site.run_at(
+        &standby.url(0),
+        "revert k --to=2 --archive=archive --yes",
+        0,
+    );
+    assert_eq!(get(&standby, 0, "k").await.unwrap(), "good");
+}

@@ -3,7 +3,7 @@
 use quoin_client::proto::etcdserverpb::ResponseHeader;
 use quoin_client::proto::quoinapipb::{AncestryRequest, HistoryPoint, Relation};
 use quoin_client::{Client, Error};
-use quoin_offline::archive::{Catalog, Role, view_from};
+use quoin_offline::archive::{Catalog, Position, Role, view_from};
 use tonic::Code;
 
 /// How the cluster relates to an archive.
@@ -13,7 +13,11 @@ pub(crate) enum Place {
     Writes(String),
     /// It has its data from one of the timelines.
     Descends,
-    /// It names none of them.
+    /// It names one of them, which a clone or its original has continued differently.
+    Forked(String),
+    /// It names none of them, but one in another archive.
+    Elsewhere,
+    /// It has no timeline, and names none of them as its source.
     Unknown,
 }
 
@@ -35,14 +39,19 @@ pub(crate) async fn locate(
     };
     let find = |id: &String| catalogs.iter().find(|it| it.id() == id);
     let Some(tip) = [&own].into_iter().chain(&sources).find_map(find) else {
-        return Ok(Place::Unknown);
+        return Ok(match own.is_empty() {
+            true => Place::Unknown,
+            false => Place::Elsewhere,
+        });
     };
     // A clone goes on naming its original's timeline, unless it meets that in its own archive.
-    let is_current = tip.id() == own
-        && tip.end().revision <= cluster.revision
-        && relation_of(client, tip).await? != Relation::Foreign;
+    let is_forked = tip.id() == own && relation_of(client, tip, None).await? == Relation::Foreign;
+    let is_current = tip.id() == own && tip.end().revision <= cluster.revision && !is_forked;
     let id = tip.id().to_owned();
     view_from(catalogs, Some(&id));
+    if is_forked {
+        return Ok(Place::Forked(id));
+    }
     let current = catalogs.iter_mut().find(|it| is_current && it.id() == id);
     Ok(current.map_or(Place::Descends, |current| {
         // A forced clone has left this timeline, but the cluster has not.
@@ -51,9 +60,18 @@ pub(crate) async fn locate(
     }))
 }
 
-/// What the epochs say of the end of `catalog` and the cluster's history.
-pub(crate) async fn relation_of(client: &Client, catalog: &Catalog) -> Result<Relation, Error> {
-    let end = catalog.head.as_ref().and_then(|head| head.point());
+/// Whether the epochs show that `catalog` is the cluster's history up to `position`, or to its end.
+pub(crate) async fn relation_of(
+    client: &Client,
+    catalog: &Catalog,
+    position: Option<Position>,
+) -> Result<Relation, Error> {
+    // Only the ends of objects have a known epoch.
+    let later = catalog
+        .dated()
+        .filter(|it| position.is_some_and(|at| at <= it.to));
+    let next = later.min_by_key(|it| it.to).and_then(|it| it.point());
+    let end = next.or_else(|| catalog.head.as_ref()?.point());
     let point = end.map(|end| HistoryPoint {
         term: end.epoch.term,
         nonce: end.epoch.nonce,

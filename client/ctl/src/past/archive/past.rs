@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use quoin_client::proto::quoinapipb::{Relation, RevisionAtRequest};
+use quoin_client::proto::quoinapipb::{MoveStatusRequest, Relation, RevisionAtRequest};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
     ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
@@ -140,8 +140,8 @@ impl ArchivedPast {
         Ok(State::Saved(pairs, point.position.revision))
     }
 
-    /// Refuses the archive of a stranger, such as a drill, that ran beside this cluster. One that
-    /// ended before the cluster began may be that of its lost predecessor.
+    /// Refuses the state of a stranger, such as a drill or a clone. A cluster that is empty, or has
+    /// no archive and began later, may be reading that of its lost predecessor.
     async fn check_not_beside(
         &self,
         client: &Client,
@@ -149,20 +149,35 @@ impl ArchivedPast {
         target: Target,
         point: &Point,
     ) -> Result<(), Failure> {
-        if !matches!(self.place, Place::Unknown) || self.source.timeline.is_some() {
-            return Ok(());
-        }
-        let time = match target {
-            Target::Time(time) => time,
-            _ => point.time,
-        };
         // Revision 1 is that of an empty store.
-        let has_run = revision_in_cluster(client, Target::Time(time)).await? > Some(1);
-        if !has_run || relation_of(client, catalog).await? == Relation::Ancestor {
+        let has_data = self.cluster.revision > 1;
+        let is_suspect = match (&self.place, target) {
+            _ if self.source.timeline.is_some() => false,
+            (Place::Writes(_) | Place::Descends, _) => false,
+            (Place::Forked(id), _) => id == catalog.id(),
+            (Place::Elsewhere, _) => has_data,
+            (Place::Unknown, Target::Time(_)) => {
+                revision_in_cluster(client, target).await? > Some(1)
+            }
+            (Place::Unknown, _) => {
+                revision_in_cluster(client, Target::Time(point.time)).await? > Some(1)
+            }
+        };
+        if !is_suspect {
             return Ok(());
         }
-        let text = "this cluster had data of its own at that time, and does not descend from any \
-                    timeline in this archive";
+        // A standby has its source's revisions, but neither its epochs nor its timeline's name.
+        let moving = client.move_status(MoveStatusRequest {}).await;
+        let source_id = moving.ok().map(|it| it.source_cluster_id);
+        let is_of_source =
+            (catalog.head.as_ref()).is_some_and(|it| Some(it.cluster_id) == source_id);
+        if is_of_source
+            || relation_of(client, catalog, Some(point.position)).await? == Relation::Ancestor
+        {
+            return Ok(());
+        }
+        let text = "this cluster has a history of its own, and does not descend from that state of \
+                    the archive";
         let mut failure = Failure::new(STATUS_ERROR, text);
         failure.diagnosis = format!(
             "Next: check the URL in --archive. To take another cluster's state, add --timeline={}",
