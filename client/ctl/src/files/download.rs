@@ -105,7 +105,9 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
     let limit = flags.global_duration("command-timeout")?;
     // etcd does not know this call.
     let moving = timeout(limit, client.move_status(MoveStatusRequest {})).await;
-    let problem = if status.is_ok_and(|it| is_fenced(&it)) {
+    // In Quoin, the alarm may be that of another member, and the read shows one's own.
+    let is_etcd = !matches!(moving, Ok(Ok(_)));
+    let problem = if is_etcd && status.is_ok_and(|it| is_fenced(&it)) {
         "the member has the alarm CORRUPT, which is also the fence of a migrated etcd"
     } else if matches!(moving, Ok(Ok(status)) if may_lag(&status)) {
         "another cluster takes the writes (see `quoinctl move status`)"
