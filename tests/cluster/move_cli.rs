@@ -461,3 +461,28 @@ async fn a_watcher_of_the_client_crate_resumes_on_the_other_side_of_a_cut() {
     put_once(&standby, 0, "moved", "yes").await;
     assert_eq!(watcher.next().await.unwrap().unwrap().events.len(), 1);
 }
+
+#[tokio::test]
+async fn a_follower_that_is_over_its_quota_stands_in_the_way_of_a_cutover() {
+    let source = Cluster::start(Options::new(1)).await.unwrap();
+    put_once(&source, 0, "k", &"v".repeat(100_000)).await;
+    let mut standby = moving::start_follower(Options::new(1), &source.urls())
+        .await
+        .unwrap();
+    let small = standby.add_member(0, true).await.unwrap();
+    standby
+        .set_flags(small, &["--quota-backend-bytes=50000"])
+        .unwrap();
+    standby.start_member(small).unwrap();
+    let has_copy = wait::until("the copy", wait::DEADLINE, async || {
+        let status = standby.status(small).await.map_err(|it| it.to_string())?;
+        (status.db_size_in_use > 100_000)
+            .then_some(())
+            .ok_or(format!("{status:?}"))
+    });
+    has_copy.await.unwrap();
+    for line in ["move rehearse", "move cut --yes"] {
+        says(&standby, line, 1, &["% of its quota"]);
+    }
+    says(&standby, "move cut --yes --force", 0, &[]);
+}

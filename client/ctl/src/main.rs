@@ -32,6 +32,7 @@ mod stop;
 mod stream_target;
 mod targets;
 mod unit;
+mod usage;
 mod verbs;
 
 use std::process::ExitCode;

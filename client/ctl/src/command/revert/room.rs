@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use quoin_client::Client;
+use quoin_client::proto::etcdserverpb::StatusResponse;
 use quoin_client::proto::quoinapipb::RevertRequest;
-use quoin_client::{Client, Error};
-use tokio::time::timeout;
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::metrics::Metrics;
-use crate::one_member::{self, Proof};
+use crate::usage::Usage;
 
 /// What the server charges for a put beside its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
@@ -32,32 +30,10 @@ pub(super) async fn check(
     is_from_history: bool,
 ) -> Result<(), Failure> {
     let growth = Growth::of(requests, is_from_history);
-    let mut rooms = vec![Room::ask(client, growth).await?];
+    let mut members = vec![Usage::ask(client).await?];
     // Each member has its own flags, and any of them can compact or raise the alarm for all.
-    let list = client.member_list(MemberListRequest::default()).await?;
-    let (cluster_id, asked_id) = (
-        list.header.unwrap_or_default().cluster_id,
-        rooms[0].member_id,
-    );
-    let is_due = |it: &&Member| it.id != asked_id && !it.client_urls.is_empty();
-    let ask = async |member| {
-        let alone = one_member::reach(client, member, cluster_id, Proof::Alive)
-            .await
-            .ok()?;
-        Room::ask(&alone, growth).await.ok()
-    };
-    let others = list.members.iter().filter(is_due);
-    let answers = others.map(async |member| (member, timeout(MEMBER_TIMEOUT, ask(member)).await));
-    for (member, answer) in join_all(answers).await {
-        match answer {
-            Ok(Some(room)) if room.member_id == member.id => rooms.push(room),
-            _ => crate::complain(&format!(
-                "Member {:x} does not answer at its client URLs, so its quota is unchecked.",
-                member.id
-            )),
-        }
-    }
-    match rooms.into_iter().find_map(|it| it.shortage) {
+    members.extend(Usage::of_others(client, members[0].member_id(), MEMBER_TIMEOUT).await?);
+    match (members.iter()).find_map(|it| growth.shortage(&it.status, &it.metrics)) {
         Some(text) => Err(Failure::new(
             STATUS_ERROR,
             format!("nothing was changed: {text}"),
@@ -123,23 +99,6 @@ impl Growth {
                  {member_id:x}; raise --quota-backend-bytes (on volumes of three times that size), \
                  because a compaction would drop the old values"
             )
-        })
-    }
-}
-
-/// One member's answer.
-struct Room {
-    member_id: u64,
-    shortage: Option<String>,
-}
-
-impl Room {
-    async fn ask(member: &Client, growth: Growth) -> Result<Self, Error> {
-        let status = member.status(StatusRequest {}).await?;
-        let metrics = Metrics(member.metrics().await.unwrap_or_default());
-        Ok(Self {
-            member_id: status.header.unwrap_or_default().member_id,
-            shortage: growth.shortage(&status, &metrics),
         })
     }
 }

@@ -1,0 +1,71 @@
+//! What each member says of its space. Their flags and volumes may differ.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use quoin_client::{Client, Error};
+use tokio::time::timeout;
+
+use crate::metrics::Metrics;
+use crate::one_member::{self, Proof};
+
+/// One member's answer.
+#[derive(Debug)]
+pub(crate) struct Usage {
+    pub(crate) status: StatusResponse,
+    pub(crate) metrics: Metrics,
+}
+
+impl Usage {
+    pub(crate) async fn ask(member: &Client) -> Result<Self, Error> {
+        let status = member.status(StatusRequest {}).await?;
+        let metrics = Metrics(member.metrics().await.unwrap_or_default());
+        Ok(Self { status, metrics })
+    }
+
+    /// Asks all members but `known_id`, and warns of those that do not answer within `limit`.
+    pub(crate) async fn of_others(
+        client: &Client,
+        known_id: u64,
+        limit: Duration,
+    ) -> Result<Vec<Self>, Error> {
+        let list = client.member_list(MemberListRequest::default()).await?;
+        let cluster_id = list.header.unwrap_or_default().cluster_id;
+        let is_due = |it: &&Member| it.id != known_id && !it.client_urls.is_empty();
+        let ask = async |member| {
+            let alone = one_member::reach(client, member, cluster_id, Proof::Alive).await;
+            Self::ask(&alone.ok()?).await.ok()
+        };
+        let others = list.members.iter().filter(is_due);
+        let answers = others.map(async |member| (member, timeout(limit, ask(member)).await));
+        let mut usages = Vec::new();
+        for (member, answer) in join_all(answers).await {
+            match answer {
+                Ok(Some(usage)) if usage.member_id() == member.id => usages.push(usage),
+                _ => crate::complain(&format!(
+                    "Member {:x} does not answer at its client URLs, so its quota is unchecked.",
+                    member.id
+                )),
+            }
+        }
+        Ok(usages)
+    }
+
+    pub(crate) fn member_id(&self) -> u64 {
+        self.status.header.unwrap_or_default().member_id
+    }
+
+    /// `None` without a quota.
+    pub(crate) fn quota_percent(&self) -> Option<i64> {
+        // With a load balancer, the metrics may not be this member's.
+        let is_own = self.metrics.member_id() == Some(self.member_id());
+        let used = self
+            .metrics
+            .value("quoin_quota_used_bytes")
+            .filter(|_| is_own);
+        let used_bytes = used.map_or(self.status.db_size_in_use, |it| it as i64);
+        let quota_bytes = self.status.db_size_quota;
+        (quota_bytes > 0).then(|| used_bytes.saturating_mul(100) / quota_bytes)
+    }
+}
