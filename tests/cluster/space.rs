@@ -279,8 +279,8 @@ async fn the_quota_is_no_larger_than_the_volume() {
     assert!((1..volume.f_blocks * volume.f_frsize).contains(&quota_bytes));
 }
 
-/// One member on a volume of 100 MiB; `None` if this system cannot make one.
-async fn on_a_small_volume() -> Option<Cluster> {
+/// The first member has a volume of 100 MiB; `None` if this system cannot make one.
+async fn on_a_small_volume(members_count: usize) -> Option<Cluster> {
     const UNSHARE: &str = "unshare --map-root-user --mount";
     let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
     let probed = std::process::Command::new("sh")
@@ -290,12 +290,13 @@ async fn on_a_small_volume() -> Option<Cluster> {
         eprintln!("skipped: this system allows no mount namespace");
         return None;
     }
-    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let mut cluster = Cluster::prepare(Options::new(members_count)).unwrap();
     let data = cluster.member(0).unwrap().data.clone();
     fs::create_dir_all(&data).unwrap();
     let mount = format!("mount -t tmpfs -o size=100m,mode=700 none {data:?}");
     let prefix = format!("exec {UNSHARE} sh -c '{mount} && exec \"$@\"' -");
-    cluster.set_binary(server_behind(&prefix, data.with_extension("sh")));
+    let server = server_behind(&prefix, data.with_extension("sh"));
+    cluster.set_member_binary(0, Some(server)).unwrap();
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
     Some(cluster)
@@ -303,7 +304,7 @@ async fn on_a_small_volume() -> Option<Cluster> {
 
 #[tokio::test]
 async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
-    let Some(cluster) = on_a_small_volume().await else {
+    let Some(cluster) = on_a_small_volume(1).await else {
         return;
     };
     let mut count = 0;
@@ -340,7 +341,7 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
 
 #[tokio::test]
 async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
-    let Some(cluster) = on_a_small_volume().await else {
+    let Some(cluster) = on_a_small_volume(1).await else {
         return;
     };
     let mut kv = cluster.kv(0).unwrap();
@@ -377,19 +378,21 @@ async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
 }
 
 #[tokio::test]
-async fn a_follower_with_a_lower_quota_raises_the_alarm_without_a_client_of_its_own() {
-    let mut cluster = Cluster::prepare(Options::new(2)).unwrap();
-    (cluster.set_flags(1, &["--quota-backend-bytes=1000000"])).unwrap();
-    cluster.start_all().unwrap();
-    cluster.wait_ready().await.unwrap();
+async fn a_member_on_a_small_volume_raises_the_alarm_without_a_client_of_its_own() {
+    let Some(cluster) = on_a_small_volume(2).await else {
+        return;
+    };
     let refused = wait::until("the alarm", LIMIT, async || {
-        put_value(&cluster, "k", 0)
-            .await
-            .err()
-            .ok_or("a put was taken")
+        let request = PutRequest {
+            key: "k".into(),
+            value: incompressible(0, 500_000).into(),
+            ..PutRequest::default()
+        };
+        let put = cluster.kv(1).unwrap().put(request).await;
+        put.err().ok_or("a put was taken")
     });
     assert_eq!(refused.await.unwrap().code(), Code::ResourceExhausted);
-    let follower = cluster.status(1).await.unwrap().header.unwrap().member_id;
-    let errors = cluster.status(0).await.unwrap().errors;
-    assert!(errors[0].contains(&follower.to_string()), "{errors:?}");
+    let small = cluster.status(0).await.unwrap().header.unwrap().member_id;
+    let errors = cluster.status(1).await.unwrap().errors;
+    assert!(errors[0].contains(&small.to_string()), "{errors:?}");
 }

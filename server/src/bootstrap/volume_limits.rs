@@ -91,7 +91,8 @@ impl Limits {
         }
         let Some(data) = data else { return self };
         let has_log = data.is_shared_with(log);
-        if self.quota_bytes <= data.bytes.saturating_sub(self.overhead_bytes(has_log)) {
+        // The store needs room for its copies before the log needs its full length.
+        if self.quota_bytes <= data.bytes.saturating_sub(self.overhead_bytes(has_log)) / 3 {
             return self;
         }
         if has_log {
@@ -191,6 +192,22 @@ mod tests {
         assert_eq!(small_data.log_bytes(), DEFAULTS.log_bytes());
         assert_eq!(small_data.quota_bytes, 880 << 20);
         assert_eq!(DEFAULTS.within(None, None), DEFAULTS);
+    }
+
+    #[test]
+    fn the_volume_that_the_manual_recommends_holds_the_quota_twice() {
+        for mebibytes in 1..4096 {
+            let quota_bytes = mebibytes << 20;
+            let shared = volume(1, 3 * mebibytes + 512);
+            let asked = Limits {
+                quota_bytes,
+                ..DEFAULTS
+            };
+            let limits = asked.within(shared, shared);
+            assert_eq!(limits.quota_bytes, quota_bytes);
+            let needed_bytes = 2 * quota_bytes + limits.overhead_bytes(true);
+            assert!(needed_bytes <= shared.unwrap().bytes, "{mebibytes}");
+        }
     }
 
     #[test]

@@ -42,6 +42,13 @@ impl Backend {
         (self.shared().space.capacity_bytes).store(capacity_bytes.max(1), Ordering::Relaxed);
     }
 
+    /// Whether the store takes all of that capacity, whatever other files the volume has.
+    #[doc(hidden)]
+    pub fn fills_volume(&self) -> bool {
+        let hot_bytes = self.shared().unwritten_stored_bytes.load(Ordering::Relaxed);
+        self.shared().space.fills_volume(hot_bytes as u64)
+    }
+
     /// So many keys are alive.
     pub(crate) fn note_keys(&self, count: usize) {
         (self.shared().space.keys_count).store(count as u64, Ordering::Relaxed);

@@ -273,13 +273,15 @@ impl Findings {
     /// Certificates, stalls and data set aside, which only the member's metrics show.
     fn of_upkeep(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
-        if metrics.is_set("quoin_volume_shortfall_bytes") {
+        if let Some(bytes @ 1.0..) = metrics.value("quoin_volume_shortfall_bytes") {
             let problem = format!(
                 "the volume of {name}'s data cannot hold that data twice, so a snapshot from the \
                  leader or a restore may not fit"
             );
-            let next = "enlarge the volume to three times the quota, or compact";
-            self.add("volume-small", problem, next);
+            // The log may take its share of a larger volume.
+            let mebibytes = (2.0 * bytes / f64::from(1 << 20)).ceil();
+            let next = format!("enlarge the volume by at least {mebibytes} MiB, or compact");
+            self.add("volume-small", problem, &next);
         }
         if metrics.is_set("quoin_tls_reload_failing") {
             let problem = format!("{name} cannot load a TLS file, and would not start again");

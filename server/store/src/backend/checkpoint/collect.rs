@@ -51,6 +51,8 @@ pub(crate) struct Collector {
     dead_bytes: u64,
     /// The part of `total_bytes` that is in key rows.
     key_row_bytes: u64,
+    /// The most that a record took in a key row, on the average of any block so far.
+    key_bytes_max: u64,
     /// Records in all blocks, dead ones too.
     pub(super) records_count: u64,
     /// Count and checksum of `blocks`.
@@ -363,9 +365,12 @@ impl Collector {
         (live / u128::from(self.total_bytes.max(1))) as u64
     }
 
-    /// About what a tombstone of the average key takes: it has its key twice too.
-    pub(super) fn tombstone_bytes(&self) -> u64 {
-        2 * self.key_row_bytes / self.records_count.max(1)
+    /// About the most that tombstones take, which have their keys twice too: one of them, and one
+    /// for each live record. An average would be that of the history, whose keys may be short.
+    pub(super) fn tombstone_bytes_max(&self) -> (u64, u64) {
+        let live = u128::from(2 * self.key_row_bytes) * u128::from(self.live_bytes());
+        let all_bytes = (live / u128::from(self.total_bytes.max(1))) as u64;
+        (2 * self.key_bytes_max, all_bytes)
     }
 
     /// Bytes of all blocks and key rows.
@@ -404,6 +409,8 @@ impl Collector {
         };
         self.key_row_bytes += u64::from(entry.key_row_bytes);
         self.records_count += u64::from(entry.records_count);
+        let key_bytes = entry.key_row_bytes / entry.records_count.max(1);
+        self.key_bytes_max = self.key_bytes_max.max(key_bytes.into());
         self.total_bytes += life.bytes();
         self.tally.add_block(&entry);
         self.next_id = self.next_id.max(entry.id + 1);

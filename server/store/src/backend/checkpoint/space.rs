@@ -43,8 +43,9 @@ pub(crate) struct Space {
     counted_disk_bytes: AtomicU64,
     /// The part of `live_bytes` that repeats the keys, which etcd stores once.
     repeated_bytes: AtomicU64,
-    /// What deleting one key adds to the files, and how many keys there are to delete.
+    /// What deleting one key and all keys add to the files at most, and how many keys there are.
     tombstone_bytes: AtomicU64,
+    tombstones_bytes: AtomicU64,
     pub(crate) keys_count: AtomicU64,
     /// What the volume can hold of the files; 0 if that is not known.
     pub(crate) capacity_bytes: AtomicU64,
@@ -94,8 +95,9 @@ impl Space {
             .store(collector.pending_bytes, Ordering::Relaxed);
         self.repeated_bytes
             .store(collector.repeated_bytes(), Ordering::Relaxed);
-        self.tombstone_bytes
-            .store(collector.tombstone_bytes(), Ordering::Relaxed);
+        let (one_bytes, all_bytes) = collector.tombstone_bytes_max();
+        self.tombstone_bytes.store(one_bytes, Ordering::Relaxed);
+        self.tombstones_bytes.store(all_bytes, Ordering::Relaxed);
         self.block_bytes
             .store(collector.total_bytes(), Ordering::Relaxed);
     }
@@ -132,8 +134,7 @@ impl Space {
 
     /// What counts against the quota: the data, and the slack only if the volume is short.
     pub(crate) fn charged_bytes(&self, hot_bytes: u64) -> u64 {
-        let dead_bytes = self.dead_hot_bytes.load(Ordering::Relaxed);
-        let sizes = self.sizes(hot_bytes.saturating_sub(dead_bytes));
+        let sizes = self.live_sizes(hot_bytes);
         let charged_bytes = match self.is_cramped() {
             true => sizes.allocated_bytes,
             false => (sizes.in_use_bytes + BASE_FREE_BYTES)
@@ -145,10 +146,26 @@ impl Space {
             0 => return charged_bytes,
             bytes => bytes.saturating_sub(self.quota_bytes.load(Ordering::Relaxed)),
         };
+        charged_bytes.max(self.with_tombstones(sizes).saturating_sub(spare_bytes))
+    }
+
+    /// Whether the store's own files take all that the volume can hold of them.
+    pub(crate) fn fills_volume(&self, hot_bytes: u64) -> bool {
+        let sizes = self.live_sizes(hot_bytes);
+        let bytes = sizes.allocated_bytes.max(self.with_tombstones(sizes));
+        (1..=bytes).contains(&self.capacity_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Without the bytes in memory that a compaction has discarded.
+    fn live_sizes(&self, hot_bytes: u64) -> Sizes {
+        self.sizes(hot_bytes.saturating_sub(self.dead_hot_bytes.load(Ordering::Relaxed)))
+    }
+
+    /// What is in use after all keys were deleted, and before a compaction.
+    fn with_tombstones(&self, sizes: Sizes) -> u64 {
         let keys_count = self.keys_count.load(Ordering::Relaxed);
-        let tombstones_bytes =
-            with_slack(keys_count * self.tombstone_bytes.load(Ordering::Relaxed));
-        charged_bytes.max((sizes.in_use_bytes + tombstones_bytes).saturating_sub(spare_bytes))
+        let bytes = keys_count.saturating_mul(self.tombstone_bytes.load(Ordering::Relaxed));
+        sizes.in_use_bytes + with_slack(bytes.min(self.tombstones_bytes.load(Ordering::Relaxed)))
     }
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
