@@ -525,8 +525,10 @@ async fn without_a_majority_nobody_is_blamed_and_writes_stop() {
     for position in (0..3).filter(|position| *position != leader) {
         wait_compared(&cluster, position).await;
     }
-    for position in 0..3 {
-        cluster.terminate(position).await.unwrap();
+    // The leader goes last. A successor would repeat its digest in the log, and those two would
+    // rightly outvote a member that had stopped, and is planted, before that entry.
+    for offset in 1..=3 {
+        cluster.terminate((leader + offset) % 3).await.unwrap();
     }
     // Each of them: what one had said of itself just before may still be in the log, and would
     // make a majority with another that is as it was.
