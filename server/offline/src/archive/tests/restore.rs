@@ -263,6 +263,7 @@ fn segments_that_find_no_room_are_downloaded_again() {
     let (source, _) = random_history(0);
     let mut catalog = source.catalog();
     catalog.bases.truncate(1);
+    // Many of them overlap, and the route needs only some.
     let total_bytes: u64 = catalog.segments.iter().map(|it| it.bytes).sum();
     let save = |room_bytes| {
         let work = tempfile::tempdir().unwrap();
@@ -274,7 +275,7 @@ fn segments_that_find_no_room_are_downloaded_again() {
         let scratch = work.path().read_dir().unwrap().next().unwrap().unwrap();
         (scratch.path().read_dir().unwrap().count(), file)
     };
-    let [none, some, all] = [0, total_bytes / 2, u64::MAX].map(save);
+    let [none, some, all] = [0, total_bytes / 4, u64::MAX].map(save);
     // The lock and the base stay.
     assert!(none.0 == 2 && 2 < some.0 && some.0 < all.0);
     assert!(none.1 == all.1 && some.1 == all.1);
