@@ -1,10 +1,10 @@
 //! What a member does by itself, besides answering requests.
 //!
-//! Leader only: expiring leases, compacting automatically, deciding the
-//! feature level, marking time, archiving, asking for comparisons of the state. Every member:
-//! publishing its own attributes, raising NOSPACE, and acting on comparisons. All of it goes through
-//! the log like a client's request, so a duty carried out twice, or by a leader that was
-//! just deposed, does no harm.
+//! Leader only: expiring leases, compacting automatically, deciding the feature level, marking
+//! time, archiving, asking for comparisons of the state. Every member: publishing its own
+//! attributes, raising NOSPACE, and acting on comparisons. All of it goes through the log like a
+//! client's request, so a duty carried out twice, or by a leader that was just deposed, does no
+//! harm.
 
 mod agreement;
 pub mod archive;

@@ -10,6 +10,7 @@
 //! a last checkpoint.
 
 mod archive;
+mod audit_metrics;
 mod backend_upkeep;
 mod budget_metrics;
 mod core;

@@ -7,14 +7,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quoin_base::{
-    blocking,
-    config::ServerConfig,
-    telemetry::{
-        audit::AuditLog,
-        metrics::{Metrics, SourceKind},
-    },
-};
+use quoin_base::{blocking, config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_duties::Publisher;
 use quoin_duties::archive::Archive;
 use quoin_proto::quoinpb::MemberAttributes;
@@ -336,7 +329,7 @@ fn assemble(
     };
     let registration = super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
-    export_audit_losses(metrics, &context.observers);
+    super::audit_metrics::export(metrics, &context.observers);
     super::follow::export_metrics(metrics, &context.mover);
     if let Some(archive) = &archive {
         super::archive::export_metrics(metrics, archive);
@@ -371,27 +364,6 @@ fn assemble(
         config: Arc::clone(config),
         failure: failure.subscribe(),
         anchors: Vec::new(),
-    }
-}
-
-fn export_audit_losses(metrics: &Metrics, observers: &Arc<Observers>) {
-    if observers.audit.is_some() {
-        let watched = Arc::clone(observers);
-        metrics.add_source(
-            SourceKind::Gauge,
-            "quoin_audit_failing",
-            "1 while the audit log's file takes no lines, else 0.",
-            &[],
-            move || f64::from(watched.audit.as_ref().is_some_and(AuditLog::is_failing)),
-        );
-        let observers = Arc::clone(observers);
-        metrics.add_source(
-            SourceKind::Counter,
-            "quoin_audit_lost_lines_total",
-            "Lines that the audit log dropped because its file took no more.",
-            &[],
-            move || observers.audit.as_ref().map_or(0, AuditLog::lost_total) as f64,
-        );
     }
 }
 
