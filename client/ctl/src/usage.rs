@@ -1,4 +1,4 @@
-//! What each member says of its space. Their flags and volumes may differ.
+//! Asks each member how full its quota is, because members' flags and volumes may differ.
 
 use std::time::Duration;
 

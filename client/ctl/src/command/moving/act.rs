@@ -41,15 +41,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         && !request.force
         && let obstacles @ [_, ..] = &full_followers(&client).await[..]
     {
-        let verb = Verb::Rehearse;
-        let rehearsal = MoveRequest {
-            verb: verb.into(),
-            ..request
-        };
-        let mut reply = send(&client, rehearsal, replicates).await?;
-        reply.findings.extend_from_slice(obstacles);
-        reply.is_done = false;
-        return conclude(is_json, verb, &reply);
+        return refuse(&client, request, replicates, obstacles, is_json).await;
     }
     let question = match question(verb, replicates, status.source_kind()) {
         Some(question) if !flags.switch("yes")? => Some(question),
@@ -114,6 +106,21 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         (reply.findings).retain(|it| !shown.contains(&(it.kind, gist(&it.text))));
     }
     conclude(is_json, verb, &reply)
+}
+
+/// Fails with `obstacles`, beside what a rehearsal finds.
+async fn refuse(
+    client: &Client,
+    mut request: MoveRequest,
+    replicates: bool,
+    obstacles: &[Finding],
+    is_json: bool,
+) -> Result<(), Failure> {
+    request.set_verb(Verb::Rehearse);
+    let mut reply = send(client, request, replicates).await?;
+    reply.findings.extend_from_slice(obstacles);
+    reply.is_done = false;
+    conclude(is_json, Verb::Rehearse, &reply)
 }
 
 /// The leader checks only its own quota, and any member's NOSPACE stops the writes after a cutover.
