@@ -549,6 +549,14 @@ async fn without_a_majority_nobody_is_blamed_and_writes_stop() {
     let id = member_id(&cluster, 0).await;
     let refused = repair(&cluster, id).unwrap_err();
     assert!(refused.contains("nothing to repair"), "{refused}");
+    let file = cluster.member(0).unwrap().log.with_extension("db");
+    let line = format!(
+        "--endpoints={} snapshot save {}",
+        cluster.url(0),
+        file.display()
+    );
+    let (_, _, errors) = crate::client_tls::finish(&mut crate::client_tls::command(&line), "");
+    assert!(errors.contains("has the alarm CORRUPT"), "{errors}");
 }
 
 #[tokio::test]

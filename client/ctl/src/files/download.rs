@@ -105,9 +105,8 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
     let limit = flags.global_duration("command-timeout")?;
     // etcd does not know this call.
     let moving = timeout(limit, client.move_status(MoveStatusRequest {})).await;
-    // In Quoin, the alarm may be that of another member, and the read shows one's own.
     let is_etcd = !matches!(moving, Ok(Ok(_)));
-    let problem = if is_etcd && status.is_ok_and(|it| is_fenced(&it)) {
+    let problem = if status.is_ok_and(|it| has_corrupt_alarm(&it, is_etcd)) {
         "the member has the alarm CORRUPT, which is also the fence of a migrated etcd"
     } else if matches!(moving, Ok(Ok(status)) if may_lag(&status)) {
         "another cluster takes the writes (see `quoinctl move status`)"
@@ -123,7 +122,17 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
 }
 
 fn is_fenced(status: &StatusResponse) -> bool {
-    status.errors.iter().any(|it| it.contains("alarm:CORRUPT"))
+    has_corrupt_alarm(status, true)
+}
+
+/// In Quoin, an alarm with a member's id is that member's quarantine, which a read there shows. One
+/// without says that no majority agrees on the state.
+fn has_corrupt_alarm(status: &StatusResponse, counts_members: bool) -> bool {
+    let mut alarms = status
+        .errors
+        .iter()
+        .filter(|it| it.contains("alarm:CORRUPT"));
+    alarms.any(|it| counts_members || !it.contains("memberID:"))
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
