@@ -2,10 +2,12 @@
 
 use std::fs;
 
-use quoin_tests::{cluster::Options, wait};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
 use serde_json::{Value, json};
 
 use super::fixture::Site;
+use crate::client_tls::{command, finish};
 
 fn revisions(history: &Value) -> Vec<i64> {
     let versions = history["versions"].as_array().unwrap().iter();
@@ -162,6 +164,35 @@ async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
     let advice = errors.split_whitespace().last().unwrap();
     own.run(&format!("{line} {advice} --yes"), 0);
     own.says("get /a", 0, "strange");
+}
+
+#[tokio::test]
+async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
+    let earlier = Site::start(Options::new(1)).await;
+    earlier.write(&["put /a 2", "put /a 3", "put /a 4"]).await;
+    let own = Cluster::start(Options::new(1)).await.unwrap();
+    let url = own.url(0);
+    earlier.run_at(&url, "put /a own", 0);
+    let diff = |revision: i64, status: i32| {
+        let line = format!("diff /a --from={revision} --archive=archive");
+        earlier.run_at(&url, &line, status).1
+    };
+    assert!(diff(4, 0).contains("of another cluster"));
+    // The cluster has a revision 2 of its own.
+    assert!(diff(2, 1).contains("does not descend"));
+    // A cluster that still writes is no predecessor, whatever the age of the revision.
+    let refused = wait::until_true("a refusal", wait::DEADLINE, || {
+        earlier.run("put /b 1", 0);
+        let archive = earlier.path("archive");
+        let line = format!(
+            "--endpoints={url} diff /a --from=4 --archive={}",
+            archive.display()
+        );
+        finish(&mut command(&line), "")
+            .2
+            .contains("does not descend")
+    });
+    refused.await.unwrap();
 }
 
 #[tokio::test]

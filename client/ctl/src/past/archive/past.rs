@@ -141,7 +141,7 @@ impl ArchivedPast {
     }
 
     /// Refuses the state of a stranger, such as a drill or a clone. A cluster that is empty, or has
-    /// no archive and began later, may be reading that of its lost predecessor.
+    /// no archive and began after that one's end, may be reading that of its lost predecessor.
     async fn check_not_beside(
         &self,
         client: &Client,
@@ -156,11 +156,18 @@ impl ArchivedPast {
             (Place::Writes(_) | Place::Descends, _) => false,
             (Place::Forked(id), _) => id == catalog.id(),
             (Place::Elsewhere, _) => has_data,
-            (Place::Unknown, Target::Time(_)) => {
-                revision_in_cluster(client, target).await? > Some(1)
+            // The cluster has a revision of that number itself.
+            (Place::Unknown, Target::Revision(it)) if has_data && it <= self.cluster.revision => {
+                true
             }
             (Place::Unknown, _) => {
-                revision_in_cluster(client, Target::Time(point.time)).await? > Some(1)
+                let asked = match target {
+                    Target::Time(time) => time,
+                    _ => point.time,
+                };
+                // A predecessor's last upload precedes this cluster's first write.
+                let last = catalog.dated().map(|it| it.time).fold(asked, i64::max);
+                revision_in_cluster(client, Target::Time(last)).await? > Some(1)
             }
         };
         if !is_suspect {
