@@ -51,6 +51,23 @@ impl Plan {
         self.asked_bump.unwrap_or(default.unsigned_abs())
     }
 
+    /// The verdict in one sentence. That knows only of this cluster's log, so a standby or a
+    /// deposed primary gets a caveat.
+    #[doc(hidden)]
+    pub fn summary(&self) -> String {
+        let is_copy = (self.state()).is_some_and(crate::state::State::shares_revisions);
+        match (is_copy, self.verdict().is_complete()) {
+            (false, _) => self.verdict().summary(),
+            (true, true) => "the log is complete, but another cluster took the writes, and may \
+                             have acknowledged later ones"
+                .to_owned(),
+            (true, false) => format!(
+                "{}; another cluster took the writes, and may have later ones",
+                self.verdict().summary()
+            ),
+        }
+    }
+
     /// Whether the cluster is a primary, whose standby may be newer or promoted.
     #[doc(hidden)]
     pub fn has_had_standby(&self) -> bool {

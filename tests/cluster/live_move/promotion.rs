@@ -214,6 +214,9 @@ async fn restore_and_promote(is_restored_first: bool) {
     if !is_restored_first {
         problem(&standby, "watches miss writes here").await;
         source.kill_all().unwrap();
+        let data = source.member(0).unwrap().data.display();
+        let plan = finish(&mut command(&format!("recover --plan {data}")), "").1;
+        assert!(plan.contains("another cluster took the writes"), "{plan}");
     }
     let calm = moving::wait_status(&standby, "no problem", |it| it.problem.is_empty());
     calm.await.unwrap();

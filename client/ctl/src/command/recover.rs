@@ -97,7 +97,7 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
     let founder = target
         .founder(plan.default_token(), &engine)
         .map_err(failure)?;
-    let mut verdict = plan.verdict().summary();
+    let mut verdict = plan.summary();
     if let amount @ 1.. = plan.revision_bump() {
         verdict += &format!(
             "\nThe revision was bumped by {amount} and the history compacted, so watchers must \

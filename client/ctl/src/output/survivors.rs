@@ -55,8 +55,8 @@ fn conclusion(plan: &Plan) -> String {
             hex(&electorate.surviving)
         );
     }
-    let verdict = plan.verdict();
-    text + &format!("{}\nbecause {}\n", verdict.summary(), verdict.argument())
+    let (summary, argument) = (plan.summary(), plan.verdict().argument());
+    text + &format!("{summary}\nbecause {argument}\n")
 }
 
 /// Ids are numbers, as in all JSON output.
@@ -68,7 +68,7 @@ pub(super) fn render_json(plan: &Plan) -> String {
         "usable": directory(plan.chosen()),
         "electorates": plan.electorates(),
         "missing": plan.verdict(),
-        "summary": plan.verdict().summary(),
+        "summary": plan.summary(),
     });
     format!("{value}\n")
 }
