@@ -30,13 +30,14 @@ pub async fn until<T, E: Display>(
     deadline: Duration,
     mut condition: impl AsyncFnMut() -> std::result::Result<T, E>,
 ) -> Result<T> {
-    let started = Instant::now();
+    let (started, mut seen) = (Instant::now(), String::new());
     loop {
         let left = deadline.saturating_sub(started.elapsed());
-        let seen = match tokio::time::timeout(left, condition()).await {
+        seen = match tokio::time::timeout(left, condition()).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(seen)) => seen.to_string(),
-            Err(_) => "no answer".to_owned(),
+            Err(_) if seen.is_empty() => "no answer".to_owned(),
+            Err(_) => format!("{seen}, and then no answer"),
         };
         if started.elapsed() >= deadline {
             return Err(Error::Timeout {
