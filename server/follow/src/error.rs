@@ -179,9 +179,14 @@ pub enum Error {
     Io(#[from] std::io::Error),
     #[error(
         "the source's snapshot has {total_bytes} bytes, and the leader's volume can spare \
-         {room_bytes} beyond a reserve of 256 MiB; make room"
+         {room_bytes} beyond a reserve of {} MiB; make room",
+        reserve_bytes >> 20
     )]
-    NoRoom { total_bytes: u64, room_bytes: u64 },
+    NoRoom {
+        total_bytes: u64,
+        room_bytes: u64,
+        reserve_bytes: u64,
+    },
     #[error("cannot read the source's snapshot")]
     Snapshot(#[from] ImportError),
     #[error(transparent)]

@@ -16,6 +16,8 @@ const SCRATCH: &str = "follow";
 /// The spool's share of `--memory-limit`, and its cap.
 const SPOOL_DIVISOR: u64 = 8;
 const SPOOL_BYTES_MAX: u64 = 1 << 30;
+/// The log's length by default while a member is down.
+const RESERVE_BYTES_MAX: u64 = 256 << 20;
 /// As much as an entry of clients' writes holds.
 const BATCH_BYTES: usize = 512 << 10;
 /// etcd's cost of a watch that starts in the past grows with the square of the distance.
@@ -70,6 +72,10 @@ pub(super) fn source(config: &ServerConfig, tls: &Tls) -> Option<Source> {
         login: follow.login.clone(),
         scratch: config.member_directory().join(SCRATCH),
         key_file: config.encryption_key_file.clone(),
+        // These limits are lower on a small volume.
+        reserve_bytes: (config.wal_kept_bytes_max)
+            .saturating_add(2 * config.wal_segment_bytes)
+            .min(RESERVE_BYTES_MAX),
         spool_bytes: SPOOL_BYTES_MAX.min(config.memory.limit_bytes / SPOOL_DIVISOR) as u32,
         batch_bytes: BATCH_BYTES,
         backlog_revisions_max: BACKLOG_REVISIONS_MAX,

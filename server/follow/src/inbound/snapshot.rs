@@ -27,8 +27,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages of 32 KiB in one write.
 const MESSAGES_PER_WRITE: usize = 64;
-/// The download must leave this much of the volume to the log.
-const RESERVE_BYTES: u64 = 256 << 20;
 
 pub(super) struct Snapshot {
     pub(super) file: EtcdFile,
@@ -36,6 +34,8 @@ pub(super) struct Snapshot {
     /// The source took it after this time.
     pub(super) asked: Instant,
     bytes: u64,
+    /// See [`crate::Source::reserve_bytes`].
+    reserve_bytes: u64,
 }
 
 impl Snapshot {
@@ -62,7 +62,7 @@ impl Snapshot {
         let activity = local.begin("downloading a snapshot");
         let settings = &local.link()?.source;
         let (folder, key_file) = (settings.scratch.clone(), settings.key_file.clone());
-        let backend = local.backend.clone();
+        let (backend, reserve_bytes) = (local.backend.clone(), settings.reserve_bytes);
         let create = move || {
             fs::DirBuilder::new()
                 .recursive(true)
@@ -73,7 +73,7 @@ impl Snapshot {
             let room_bytes = backend
                 .available_bytes()
                 .unwrap_or(u64::MAX)
-                .saturating_sub(RESERVE_BYTES);
+                .saturating_sub(reserve_bytes);
             Ok::<_, Error>((
                 BackupWriter::new(BufWriter::new(file), key.as_ref())?,
                 path,
@@ -101,6 +101,7 @@ impl Snapshot {
                 return Err(Error::NoRoom {
                     total_bytes,
                     room_bytes,
+                    reserve_bytes,
                 });
             }
             activity.set(format!(
@@ -127,6 +128,7 @@ impl Snapshot {
                 file,
                 asked,
                 bytes,
+                reserve_bytes,
             }))
         })
         .await?
@@ -135,7 +137,7 @@ impl Snapshot {
     /// Fails if the volume cannot take the records after the store's revision. Blocks.
     pub(super) fn check_room(&self, backend: &Backend) -> Result<()> {
         let free_bytes = backend.available_bytes().unwrap_or(u64::MAX);
-        let with_log = |bytes: u64| bytes + bytes.min(RESERVE_BYTES) + RESERVE_BYTES / 2;
+        let with_log = |bytes: u64| bytes + bytes.min(self.reserve_bytes) + self.reserve_bytes / 2;
         if with_log(self.bytes) <= free_bytes {
             return Ok(());
         }

@@ -127,6 +127,7 @@ impl Scene {
             login: None,
             scratch: self.scratch.path().to_owned(),
             key_file: None,
+            reserve_bytes: 256 << 20,
             spool_bytes: 1 << 20,
             batch_bytes: 1 << 20,
             backlog_revisions_max: 1000,

@@ -137,6 +137,7 @@ impl Dialer {
             login: None,
             scratch: self.link.scratch.path().to_owned(),
             key_file: None,
+            reserve_bytes: 256 << 20,
             spool_bytes: random.pick(&[300, 4000, 1 << 20]).unwrap_or(300),
             batch_bytes: random.pick(&[1, 300, 64 << 10]).unwrap_or(1),
             backlog_revisions_max: random.pick(&[2, 20, 20_000]).unwrap_or(2),

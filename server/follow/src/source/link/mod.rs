@@ -50,6 +50,8 @@ pub struct Source {
     pub scratch: PathBuf,
     /// Seals that snapshot.
     pub key_file: Option<PathBuf>,
+    /// What that snapshot must leave free on the volume, for the log.
+    pub reserve_bytes: u64,
     /// Changes that are received and not committed. At the limit the source has to keep them.
     pub spool_bytes: u32,
     /// Changes in one command, unless one revision has more.
