@@ -76,6 +76,7 @@ mod scrub;
 #[cfg(debug_assertions)]
 mod secrets;
 mod shutdown;
+mod small_volumes;
 mod space;
 mod stalls;
 mod status_cli;

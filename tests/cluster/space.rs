@@ -15,12 +15,16 @@ use quoin_tests::{
 };
 use tonic::Code;
 
-use crate::support::{get, incompressible, local, put, put_once, revision, server_behind};
+use crate::support::{get, incompressible, local, put, put_once, revision};
 
 /// Longest wait for space to come back, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(90);
+pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 
-async fn put_value(cluster: &Cluster, key: &str, seed: u64) -> Result<(), tonic::Status> {
+pub(crate) async fn put_value(
+    cluster: &Cluster,
+    key: &str,
+    seed: u64,
+) -> Result<(), tonic::Status> {
     let request = PutRequest {
         key: key.to_owned().into(),
         value: incompressible(seed, 200_000).into(),
@@ -277,122 +281,4 @@ async fn the_quota_is_no_larger_than_the_volume() {
     let volume = rustix::fs::statvfs(&cluster.member(0).unwrap().data).unwrap();
     let quota_bytes = cluster.status(0).await.unwrap().db_size_quota as u64;
     assert!((1..volume.f_blocks * volume.f_frsize).contains(&quota_bytes));
-}
-
-/// The first member has a volume of 100 MiB; `None` if this system cannot make one.
-async fn on_a_small_volume(members_count: usize) -> Option<Cluster> {
-    const UNSHARE: &str = "unshare --map-root-user --mount";
-    let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
-    let probed = std::process::Command::new("sh")
-        .args(["-c", &probe])
-        .output();
-    if !probed.unwrap().status.success() {
-        eprintln!("skipped: this system allows no mount namespace");
-        return None;
-    }
-    let mut cluster = Cluster::prepare(Options::new(members_count)).unwrap();
-    let data = cluster.member(0).unwrap().data.clone();
-    fs::create_dir_all(&data).unwrap();
-    let mount = format!("mount -t tmpfs -o size=100m,mode=700 none {data:?}");
-    let prefix = format!("exec {UNSHARE} sh -c '{mount} && exec \"$@\"' -");
-    let server = server_behind(&prefix, data.with_extension("sh"));
-    cluster.set_member_binary(0, Some(server)).unwrap();
-    cluster.start_all().unwrap();
-    cluster.wait_ready().await.unwrap();
-    Some(cluster)
-}
-
-#[tokio::test]
-async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
-    let Some(cluster) = on_a_small_volume(1).await else {
-        return;
-    };
-    let mut count = 0;
-    let refusal = loop {
-        match put_value(&cluster, "k", count).await {
-            Ok(()) => count += 1,
-            Err(refusal) => break refusal,
-        }
-    };
-    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-    assert!(count > 100, "{count}");
-    let mut status = crate::client_tls::command(&format!("--endpoints={} status", cluster.url(0)));
-    let told = || {
-        crate::client_tls::finish(&mut status, "")
-            .1
-            .contains("data twice")
-    };
-    wait::until_true("the warning", LIMIT, told).await.unwrap();
-    let compaction = CompactionRequest {
-        revision: revision(&cluster, 0).await,
-        physical: true,
-    };
-    cluster.kv(0).unwrap().compact(compaction).await.unwrap();
-    let disarm = format!("--endpoints={} alarm disarm", cluster.url(0));
-    wait::until("a write is taken again", LIMIT, async || {
-        crate::client_tls::succeed(&mut crate::client_tls::command(&disarm));
-        put_value(&cluster, "k", 0)
-            .await
-            .map_err(|it| it.to_string())
-    })
-    .await
-    .unwrap();
-}
-
-#[tokio::test]
-async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
-    let Some(cluster) = on_a_small_volume(1).await else {
-        return;
-    };
-    let mut kv = cluster.kv(0).unwrap();
-    for count in 0_u64.. {
-        let key = [&b"junk/"[..], &incompressible(count, 100_000)].concat();
-        let request = PutRequest {
-            key: key.into(),
-            ..PutRequest::default()
-        };
-        if let Err(refusal) = kv.put(request).await {
-            assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-            break;
-        }
-    }
-    let run = |line: &str| {
-        let line = format!(
-            "--endpoints={} --command-timeout=60s {line}",
-            cluster.url(0)
-        );
-        crate::client_tls::succeed(&mut crate::client_tls::command(&line))
-    };
-    run("del junk/ --prefix");
-    // It makes a checkpoint first.
-    run("defrag");
-    run(&format!(
-        "compaction --physical {}",
-        revision(&cluster, 0).await
-    ));
-    let taken = wait::until("a write is taken again", LIMIT, async || {
-        run("alarm disarm");
-        kv.put(crate::support::put_request("k", "")).await
-    });
-    taken.await.unwrap();
-}
-
-#[tokio::test]
-async fn a_member_on_a_small_volume_raises_the_alarm_without_a_client_of_its_own() {
-    let Some(cluster) = on_a_small_volume(2).await else {
-        return;
-    };
-    let refused = wait::until("the alarm", LIMIT, async || {
-        let request = PutRequest {
-            key: "k".into(),
-            value: incompressible(0, 500_000).into(),
-            ..PutRequest::default()
-        };
-        let put = cluster.kv(1).unwrap().put(request).await;
-        put.err().ok_or("a put was taken")
-    });
-    assert_eq!(refused.await.unwrap().code(), Code::ResourceExhausted);
-    let small = cluster.status(0).await.unwrap().header.unwrap().member_id;
-    let errors = cluster.status(1).await.unwrap().errors;
-    assert!(errors[0].contains(&small.to_string()), "{errors:?}");
 }

@@ -335,7 +335,7 @@ fn assemble(
         super::archive::export_metrics(metrics, archive);
     }
     super::backend_upkeep::export_scrub(metrics, &context.backend);
-    super::volumes::export(config, &context.backend, metrics, tasks);
+    super::volumes::export(config, &context.backend, archive.as_ref(), metrics, tasks);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
     let router = Router::new(config, context.clone(), &hub, top, tasks);
     let gateway = Gateway::new(config, &router, &context, serving.tasks());

@@ -113,12 +113,34 @@ fn volumes(config: &ServerConfig) -> (Option<Volume>, Option<Volume>) {
     (data, Volume::of(&config.wal_directory))
 }
 
-/// What the data volume can hold of the backend's files. Blocks.
-pub(super) fn capacity_bytes(config: &ServerConfig) -> Option<u64> {
+/// What the data volume can hold.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacity {
+    /// Of the backend's files, beside the log and a checkpoint.
+    pub(super) store_bytes: u64,
+    /// Before the member has any files.
+    empty_bytes: u64,
+}
+
+impl Capacity {
+    /// What the volume lacks to receive a snapshot of `data_bytes`, or to restore that much from a
+    /// base of `base_bytes`. A base is larger than the data if it precedes a compaction.
+    pub(super) fn shortfall_bytes(self, data_bytes: u64, base_bytes: u64) -> u64 {
+        let for_snapshot = (2 * data_bytes).saturating_sub(self.store_bytes);
+        for_snapshot.max((data_bytes.saturating_add(base_bytes)).saturating_sub(self.empty_bytes))
+    }
+}
+
+/// `None` without a data volume, or if it reports no size. Blocks.
+pub(super) fn capacity(config: &ServerConfig) -> Option<Capacity> {
     let (data, log) = volumes(config);
     let (data, limits) = (data?, Limits::of(config).within(data, log));
     let overhead_bytes = limits.overhead_bytes(data.is_shared_with(log));
-    Some(data.bytes.saturating_sub(overhead_bytes))
+    Some(Capacity {
+        store_bytes: data.bytes.saturating_sub(overhead_bytes),
+        // A snapshot file has the pages' slack, which the store has not.
+        empty_bytes: (data.bytes - data.bytes / 8).saturating_sub(RESERVE_BYTES),
+    })
 }
 
 /// Returns `config`, with lower limits if its volumes need them. Blocks.

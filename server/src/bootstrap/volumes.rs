@@ -9,6 +9,7 @@ use std::time::Duration;
 use quoin_base::config::{Quota, ServerConfig};
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::{blocking, task_set::TaskSet};
+use quoin_duties::archive::Archive;
 use quoin_raft::storage::volume_available_bytes;
 use quoin_store::backend::Backend;
 
@@ -18,6 +19,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn export(
     config: &Arc<ServerConfig>,
     backend: &Backend,
+    archive: Option<&Arc<Archive>>,
     metrics: &Metrics,
     tasks: &TaskSet,
 ) {
@@ -40,20 +42,25 @@ pub(super) fn export(
         sampled(tasks, "free space", MEASURE_INTERVAL, measure(), measure),
     );
     let (config, backend) = (Arc::clone(config), backend.clone());
+    // An operator who restores by hand can download the base to another volume.
+    let archive = archive.filter(|it| it.is_managed()).cloned();
     let measure = move || {
-        let Some(capacity_bytes) = super::volume_limits::capacity_bytes(&config) else {
+        let Some(capacity) = super::volume_limits::capacity(&config) else {
             return f64::NAN;
         };
         if config.quota != Quota::Disabled {
-            backend.note_capacity(capacity_bytes);
+            backend.note_capacity(capacity.store_bytes);
         }
+        let base_bytes = archive
+            .as_ref()
+            .map_or(0, |it| it.figures.lock().base_bytes);
         // A quota that ensured room for a second copy would stop clusters that work.
-        (2 * backend.sizes().in_use_bytes).saturating_sub(capacity_bytes) as f64
+        capacity.shortfall_bytes(backend.sizes().in_use_bytes, base_bytes) as f64
     };
     metrics.add_source(
         SourceKind::Gauge,
         "quoin_volume_shortfall_bytes",
-        "Bytes that the data volume lacks to hold the data twice, as a snapshot or a restore needs.",
+        "Bytes that the data volume lacks to hold the data twice, or beside the archive's base.",
         &[],
         sampled(tasks, "volume size", MEASURE_INTERVAL, measure(), measure),
     );

@@ -15,6 +15,8 @@ pub struct Figures {
     pub is_owner: bool,
     /// The time of the last successful check, in milliseconds since 1970; 0 before the first.
     pub checked_at: i64,
+    /// The size of the newest base, which a restore downloads; 0 if it is not known.
+    pub base_bytes: u64,
     /// The time between two uploads.
     pub interval: Duration,
     /// Zero if there are no checks.

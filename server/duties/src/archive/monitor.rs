@@ -112,7 +112,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
-    figures.interval = archive.config.interval;
+    (figures.base_bytes, figures.interval) = (checked.base_bytes, archive.config.interval);
     figures.check_interval = archive.config.check_interval.unwrap_or_default();
     if lacks_key && !figures.lacks_key {
         tracing::warn!(

@@ -275,12 +275,15 @@ impl Findings {
         let metrics = &answer.metrics;
         if let Some(bytes @ 1.0..) = metrics.value("quoin_volume_shortfall_bytes") {
             let problem = format!(
-                "the volume of {name}'s data cannot hold that data twice, so a snapshot from the \
-                 leader or a restore may not fit"
+                "the volume of {name}'s data cannot hold that data twice, or beside the archive's \
+                 newest base, so a snapshot from the leader or a restore may not fit"
             );
             // The log may take its share of a larger volume.
             let mebibytes = (2.0 * bytes / f64::from(1 << 20)).ceil();
-            let next = format!("enlarge the volume by at least {mebibytes} MiB, or compact");
+            let next = format!(
+                "enlarge the volume by at least {mebibytes} MiB, or compact; only the next base \
+                 shrinks by that"
+            );
             self.add("volume-small", problem, &next);
         }
         if metrics.is_set("quoin_tls_reload_failing") {

@@ -1,0 +1,191 @@
+//! A member on a volume that is far smaller than the default quota.
+
+use std::fs;
+
+use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest};
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{http, moving, wait};
+use tonic::Code;
+
+use crate::managed::{MANAGED, wait_archived};
+use crate::space::{LIMIT, put_value};
+use crate::support::{incompressible, revision, server_behind};
+
+/// The first member has a volume of 100 MiB; `None` if this system cannot make one.
+async fn on_a_small_volume(options: Options) -> Option<Cluster> {
+    const UNSHARE: &str = "unshare --map-root-user --mount";
+    let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
+    let probed = std::process::Command::new("sh")
+        .args(["-c", &probe])
+        .output();
+    if !probed.unwrap().status.success() {
+        eprintln!("skipped: this system allows no mount namespace");
+        return None;
+    }
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    fs::create_dir_all(&data).unwrap();
+    let mount = format!("mount -t tmpfs -o size=100m,mode=700 none {data:?}");
+    let prefix = format!("exec {UNSHARE} sh -c '{mount} && exec \"$@\"' -");
+    let server = server_behind(&prefix, data.with_extension("sh"));
+    cluster.set_member_binary(0, Some(server)).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    Some(cluster)
+}
+
+#[tokio::test]
+async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
+    let Some(cluster) = on_a_small_volume(Options::new(1)).await else {
+        return;
+    };
+    let mut count = 0;
+    let refusal = loop {
+        match put_value(&cluster, "k", count).await {
+            Ok(()) => count += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    assert!(count > 100, "{count}");
+    let mut status = crate::client_tls::command(&format!("--endpoints={} status", cluster.url(0)));
+    let told = || {
+        crate::client_tls::finish(&mut status, "")
+            .1
+            .contains("data twice")
+    };
+    wait::until_true("the warning", LIMIT, told).await.unwrap();
+    let compaction = CompactionRequest {
+        revision: revision(&cluster, 0).await,
+        physical: true,
+    };
+    cluster.kv(0).unwrap().compact(compaction).await.unwrap();
+    let disarm = format!("--endpoints={} alarm disarm", cluster.url(0));
+    wait::until("a write is taken again", LIMIT, async || {
+        crate::client_tls::succeed(&mut crate::client_tls::command(&disarm));
+        put_value(&cluster, "k", 0)
+            .await
+            .map_err(|it| it.to_string())
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
+    let Some(cluster) = on_a_small_volume(Options::new(1)).await else {
+        return;
+    };
+    let mut kv = cluster.kv(0).unwrap();
+    for count in 0_u64.. {
+        let key = [&b"junk/"[..], &incompressible(count, 100_000)].concat();
+        let request = PutRequest {
+            key: key.into(),
+            ..PutRequest::default()
+        };
+        if let Err(refusal) = kv.put(request).await {
+            assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+            break;
+        }
+    }
+    let run = |line: &str| {
+        let line = format!(
+            "--endpoints={} --command-timeout=60s {line}",
+            cluster.url(0)
+        );
+        crate::client_tls::succeed(&mut crate::client_tls::command(&line))
+    };
+    run("del junk/ --prefix");
+    // It makes a checkpoint first.
+    run("defrag");
+    run(&format!(
+        "compaction --physical {}",
+        revision(&cluster, 0).await
+    ));
+    let taken = wait::until("a write is taken again", LIMIT, async || {
+        run("alarm disarm");
+        kv.put(crate::support::put_request("k", "")).await
+    });
+    taken.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_on_a_small_volume_raises_the_alarm_without_a_client_of_its_own() {
+    let Some(cluster) = on_a_small_volume(Options::new(2)).await else {
+        return;
+    };
+    let refused = wait::until("the alarm", LIMIT, async || {
+        let request = PutRequest {
+            key: "k".into(),
+            value: incompressible(0, 500_000).into(),
+            ..PutRequest::default()
+        };
+        let put = cluster.kv(1).unwrap().put(request).await;
+        put.err().ok_or("a put was taken")
+    });
+    assert_eq!(refused.await.unwrap().code(), Code::ResourceExhausted);
+    let small = cluster.status(0).await.unwrap().header.unwrap().member_id;
+    let errors = cluster.status(1).await.unwrap().errors;
+    assert!(errors[0].contains(&small.to_string()), "{errors:?}");
+}
+
+async fn wait_metric(cluster: &Cluster, name: &str, condition: impl Fn(f64) -> bool) {
+    let port = cluster.member(0).unwrap().client_port;
+    let met = wait::until(name, LIMIT, async || match http::metric(port, name).await {
+        Ok(value) if condition(value) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    met.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_base_from_before_a_compaction_counts_towards_the_room_for_a_restore() {
+    let folder = tempfile::tempdir().unwrap();
+    let (archive, log) = (folder.path().join("archive"), folder.path().join("log"));
+    let options = Options::new(1).flags([
+        MANAGED,
+        &format!("--archive=file://{}", archive.display()),
+        "--archive-interval=100ms",
+        &format!("--wal-dir={}", log.display()),
+    ]);
+    let Some(cluster) = on_a_small_volume(options).await else {
+        return;
+    };
+    // 56 MB of history, of which 22 MB stay.
+    for seed in 0..280 {
+        let key = format!("k{}", seed % 110);
+        put_value(&cluster, &key, seed).await.unwrap();
+    }
+    let revision = revision(&cluster, 0).await;
+    let renew_base = async |count: f64| {
+        fs::rename(&archive, archive.with_extension(count.to_string())).unwrap();
+        wait_metric(&cluster, "quoin_archive_bases_total", |it| it >= count).await;
+    };
+    wait_archived(&cluster, revision).await;
+    renew_base(2.0).await;
+    let compaction = CompactionRequest {
+        revision,
+        physical: true,
+    };
+    cluster.kv(0).unwrap().compact(compaction).await.unwrap();
+    // Two copies of the data fit; two of the history would lack over 30 MB.
+    let is_for_base = |bytes| (1.0..10e6).contains(&bytes);
+    wait_metric(&cluster, "quoin_volume_shortfall_bytes", is_for_base).await;
+    renew_base(3.0).await;
+    wait_metric(&cluster, "quoin_volume_shortfall_bytes", |it| it == 0.0).await;
+}
+
+#[tokio::test]
+async fn a_standby_seeds_on_a_small_volume() {
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    put_value(&primary, "k", 0).await.unwrap();
+    let options = moving::following(Options::new(1), &primary.urls());
+    let Some(standby) = on_a_small_volume(options).await else {
+        return;
+    };
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    assert_eq!(revision(&standby, 0).await, 2);
+}
