@@ -6,7 +6,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 use serde_json::{Value, json};
 
-use super::fixture::Site;
+use super::{clock::marked_time, fixture::Site, ownership::BUMP};
 use crate::client_tls::{command, finish};
 
 fn revisions(history: &Value) -> Vec<i64> {
@@ -160,7 +160,10 @@ async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
     let archive = stranger.path("archive");
     let line = format!("revert /a --to=2 --archive={}", archive.display());
     let (_, errors) = own.run(&format!("{line} --yes"), 1);
-    assert!(errors.contains("does not descend"), "{errors}");
+    assert!(
+        errors.contains("nothing shows that it descends"),
+        "{errors}"
+    );
     let advice = errors.split_whitespace().last().unwrap();
     own.run(&format!("{line} {advice} --yes"), 0);
     own.says("get /a", 0, "strange");
@@ -179,7 +182,7 @@ async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
     };
     assert!(diff(4, 0).contains("of another cluster"));
     // The cluster has a revision 2 of its own.
-    assert!(diff(2, 1).contains("does not descend"));
+    assert!(diff(2, 1).contains("nothing shows that it descends"));
     // A cluster that still writes is no predecessor, whatever the age of the revision.
     let refused = wait::until_true("a refusal", wait::DEADLINE, || {
         earlier.run("put /b 1", 0);
@@ -190,7 +193,7 @@ async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
         );
         finish(&mut command(&line), "")
             .2
-            .contains("does not descend")
+            .contains("nothing shows that it descends")
     });
     refused.await.unwrap();
 }
@@ -211,5 +214,27 @@ async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
     }
     let archive = clone.path("archive");
     let line = format!("revert /a --to=3 --yes --archive={}", archive.display());
-    own.says(&line, 1, "does not descend");
+    own.says(&line, 1, "nothing shows that it descends");
+}
+
+#[tokio::test]
+async fn a_restored_copy_takes_only_the_states_from_before_it_began() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put /a shared"]).await;
+    let mut copy = Cluster::prepare(Options::new(1)).unwrap();
+    let member = copy.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+    copy.start_all().unwrap();
+    copy.wait_ready().await.unwrap();
+    let url = copy.url(0);
+    site.run_at(&url, "put /a copy", 0);
+    marked_time(&copy).await;
+    site.write(&["put /a later"]).await;
+    let (diff, _) = site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
+    assert!(diff.contains("- shared"), "{diff}");
+    let (_, errors) = site.run_at(&url, "revert /a --to=3 --archive=archive --yes", 1);
+    assert!(
+        errors.contains("nothing shows that it descends"),
+        "{errors}"
+    );
 }

@@ -504,3 +504,22 @@ async fn a_promoted_standby_with_its_own_archive_reverts_from_its_primarys() {
     );
     assert_eq!(get(&standby, 0, "k").await.unwrap(), "good");
 }
+
+#[tokio::test]
+async fn a_promoted_standby_refuses_what_its_primary_wrote_afterwards() {
+    let mut site = Site::start(Options::new(1)).await;
+    let own = tempfile::tempdir().unwrap();
+    let flag = format!("--archive=file://{}", own.path().display());
+    let standby = follow(&site, &[&flag]).await;
+    site.write(&["put k shared"]).await;
+    promote(&mut site, &standby).await;
+    let url = standby.url(0);
+    site.run_at(&url, "move finish --yes", 0);
+    start_and_write(&mut site.cluster, "drill").await;
+    site.run_at(&url, "diff k --from=2 --archive=archive", 0);
+    let (_, errors) = site.run_at(&url, "revert who --to=3 --archive=archive --yes", 1);
+    assert!(
+        errors.contains("nothing shows that it descends"),
+        "{errors}"
+    );
+}

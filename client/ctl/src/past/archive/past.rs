@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use quoin_client::proto::quoinapipb::{MoveStatusRequest, Relation, RevisionAtRequest};
+use quoin_client::proto::quoinapipb::{
+    MovePhase, MoveStatusRequest, MoveStatusResponse, Relation, RevisionAtRequest,
+};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
     ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
@@ -153,7 +155,12 @@ impl ArchivedPast {
         let has_data = self.cluster.revision > 1;
         let is_suspect = match (&self.place, target) {
             _ if self.source.timeline.is_some() => false,
-            (Place::Writes(_) | Place::Descends, _) => false,
+            (Place::Writes(_), _) => false,
+            // A restore drops all marks, so a copy with one was running beside its original by then.
+            // The epochs clear a forced or recovered cluster, which keeps its marks.
+            (Place::Descends, _) => {
+                (revision_in_cluster(client, Target::Time(point.time)).await?).is_some()
+            }
             (Place::Forked(id), _) => id == catalog.id(),
             (Place::Elsewhere, _) => has_data,
             // The cluster has a revision of that number itself.
@@ -175,19 +182,20 @@ impl ArchivedPast {
         }
         // A standby has its source's revisions, but neither its epochs nor its timeline's name.
         let moving = client.move_status(MoveStatusRequest {}).await;
-        let source_id = moving.ok().map(|it| it.source_cluster_id);
-        let is_of_source =
-            (catalog.head.as_ref()).is_some_and(|it| Some(it.cluster_id) == source_id);
+        let is_of_source = moving.is_ok_and(|moving| {
+            (catalog.head.as_ref()).is_some_and(|it| it.cluster_id == moving.source_cluster_id)
+                && point.position.revision <= last_copied(&moving)
+        });
         if is_of_source
             || relation_of(client, catalog, Some(point.position)).await? == Relation::Ancestor
         {
             return Ok(());
         }
-        let text = "this cluster has a history of its own, and does not descend from that state of \
-                    the archive";
+        let text = "this cluster has a history of its own, and nothing shows that it descends from \
+                    that state of the archive";
         let mut failure = Failure::new(STATUS_ERROR, text);
         failure.diagnosis = format!(
-            "Next: check the URL in --archive. To take another cluster's state, add --timeline={}",
+            "Next: check the URL in --archive. If that state is the one you mean, add --timeline={}",
             catalog.id()
         );
         Err(failure)
@@ -401,6 +409,15 @@ impl ArchivedPast {
 
     fn is_current(&self, catalog: &Catalog) -> bool {
         matches!(&self.place, Place::Writes(id) if id == catalog.id())
+    }
+}
+
+/// The last revision that a cluster has from its source. The source keeps its id when it goes on
+/// alone, as in a drill.
+fn last_copied(moving: &MoveStatusResponse) -> i64 {
+    match moving.phase() {
+        MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => moving.revision,
+        _ => moving.cut_revision,
     }
 }
 
