@@ -1,6 +1,7 @@
 //! The rollback window: etcd stays fenced, and gets the changes when the operator asks.
 
 use quoin_client::{Client, Config};
+use quoin_proto::etcdserverpb::lease_client::LeaseClient;
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quoin_proto::etcdserverpb::{
@@ -78,6 +79,33 @@ async fn a_large_revert_warns_and_leaves_the_window_open() {
     eventually(&quoin, "move rehearse", "etcd lacks 41 revisions").await;
     force(&quoin, Verb::Back).await;
     assert_same(&etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn a_large_deletion_warns_only_if_it_leaves_a_key_in_its_range() {
+    let (_etcd, mut quoin) = cut(&[]).await;
+    let mut kv = quoin.kv(0).unwrap();
+    let mut deletions = Vec::new();
+    for (lease, prefix) in [(1, "alone/"), (2, "mixed/")] {
+        let request = LeaseGrantRequest {
+            id: lease,
+            ttl: 600,
+        };
+        let mut leases = LeaseClient::new(quoin.channel(0).unwrap());
+        leases.lease_grant(request).await.unwrap();
+        for number in 0..40 {
+            let mut request = put_request(&format!("{prefix}{number:050000}"), "");
+            request.lease = lease;
+            kv.put(request).await.unwrap();
+        }
+        put(&quoin, 0, &format!("mixed/{:050000}-", 1), "").await;
+        ctl(&quoin, &format!("lease revoke {lease}")).unwrap();
+        deletions.push(put(&quoin, 0, "k", "").await - 1);
+    }
+    // A new leader surveys the backlog again, and clients can no longer read those revisions.
+    ctl(&quoin, &format!("compaction {}", deletions[1] + 1)).unwrap();
+    restart(&mut quoin, &[]).await;
+    problem(&quoin, &format!("revision {} needs", deletions[1])).await;
 }
 
 #[tokio::test]

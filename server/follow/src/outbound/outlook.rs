@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, time::Duration};
 
-use quoin_base::blocking;
+use quoin_base::{blocking, key_range::KeyRange};
 use tokio::time::{Instant, sleep};
 
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes, time_upload};
@@ -208,7 +208,7 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         };
         for revision in revisions {
             let (number, bytes) = (revision.number, revision.bytes);
-            let request_bytes = transaction::deleted_range(&revision).map_or(bytes, |_| 0);
+            let request_bytes = request_bytes(session, &revision).await?;
             if request_bytes > bytes_max {
                 let text = format!(
                     "revision {number} needs a request of {bytes} bytes; before a rollback, \
@@ -230,6 +230,18 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         }
     }
     Ok(())
+}
+
+/// The size of the request that makes `revision` in etcd. The mirror sends one range for many
+/// deletions only if that range has no other key.
+async fn request_bytes(session: &Session, revision: &backlog::Revision) -> Result<usize> {
+    let Some(deleted) = transaction::deleted_range(revision) else {
+        return Ok(revision.bytes);
+    };
+    let range = KeyRange::new(deleted.key, deleted.range_end);
+    let (view, number) = (session.store.read(), revision.number);
+    let has_others = blocking::spawn(move || view.had_key_for_rollback(range, number)).await??;
+    Ok(if has_others { revision.bytes } else { 0 })
 }
 
 async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {

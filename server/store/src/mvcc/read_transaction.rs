@@ -141,6 +141,25 @@ impl ReadTransaction {
         Ok(Scan::new(query, Revision::new(main + 1, 0)))
     }
 
+    /// Whether `range` had a key at `revision`, which may be compacted if a rollback holds it.
+    ///
+    /// # Errors
+    /// The revision is below [`Self::rollback_floor`] or in the future, or the backend failed.
+    #[doc(hidden)]
+    pub fn had_key_for_rollback(&self, range: KeyRange, revision: i64) -> Result<bool, Error> {
+        if revision < self.rollback_floor()? {
+            return Err(self.compacted(revision));
+        }
+        self.refuse_future(revision)?;
+        let query = RangeQuery {
+            revision,
+            count_only: true,
+            ..RangeQuery::new(range)
+        };
+        let scan = Scan::new(query, Revision::new(revision + 1, 0));
+        Ok(range::read_whole(scan, self.index(), self, self.revision())?.count > 0)
+    }
+
     /// Keeps this view's scans readable through later views.
     pub fn pin(&self) -> HistoryPin {
         HistoryPin::of(&self.published)
