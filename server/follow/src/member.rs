@@ -104,6 +104,7 @@ pub(crate) enum Concern {
     Clients,
     Space,
     LargeRevision,
+    Refusal,
     EtcdQuota,
     Pace,
     SlowLink,

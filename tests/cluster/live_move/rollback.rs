@@ -82,6 +82,19 @@ async fn a_large_revert_warns_and_leaves_the_window_open() {
 }
 
 #[tokio::test]
+async fn a_revision_that_etcd_has_refused_stays_in_the_status_until_it_takes_it() {
+    let (mut etcd, quoin) = cut(&["--max-request-bytes=100000"]).await;
+    let large = "v".repeat(200_000);
+    put(&quoin, 0, "large", &large).await;
+    let stopped = ctl(&quoin, "move back --yes --force").unwrap_err();
+    assert!(stopped.contains("etcd cannot take revision"), "{stopped}");
+    problem(&quoin, "at the last replay").await;
+    restart(&mut etcd, &["--max-request-bytes=5000000"]).await;
+    force(&quoin, Verb::Back).await;
+    assert_same(&etcd, &quoin).await;
+}
+
+#[tokio::test]
 async fn a_large_deletion_warns_only_if_it_leaves_a_key_in_its_range() {
     let (_etcd, mut quoin) = cut(&[]).await;
     let mut kv = quoin.kv(0).unwrap();

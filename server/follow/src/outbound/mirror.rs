@@ -21,7 +21,7 @@ use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, sent_bytes};
 use super::transaction::{self, BATCH_REVISIONS_MAX};
 use super::{renewals::Renewals, window::Guarding};
 use crate::error::{Error, Result};
-use crate::member::{TICK, step};
+use crate::member::{Concern, TICK, step};
 use crate::source::{Connection, DELIVERY_TIMEOUT, census, path};
 use crate::{notes::Note, session::Session};
 
@@ -246,10 +246,14 @@ impl<'a> Mirror<'a> {
                     return Ok(());
                 }
                 Err(error) if is_over_limit(&error) => {
-                    return Err(Error::NotReplayable {
+                    let refusal = Error::NotReplayable {
                         revision: batch[0].number,
                         reason: error.to_string(),
-                    });
+                    };
+                    // The survey knows only this member's limit, and etcd's may be lower.
+                    let text = format!("at the last replay, {refusal}");
+                    (self.guarding.session).set_concern(Concern::Refusal, Some(text));
+                    return Err(refusal);
                 }
                 reply => raw::TxnResponse::decode(reply?)?,
             };
@@ -260,6 +264,9 @@ impl<'a> Mirror<'a> {
             }
         }
         self.revision = reached;
+        if self.guarding.session.has_concern(Concern::Refusal) {
+            self.guarding.session.set_concern(Concern::Refusal, None);
+        }
         Ok(())
     }
 

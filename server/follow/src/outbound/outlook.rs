@@ -138,6 +138,7 @@ pub(super) async fn run(session: &Session) -> Infallible {
         Concern::Pace,
         Concern::SlowLink,
         Concern::LargeRevision,
+        Concern::Refusal,
         Concern::EtcdQuota,
         Concern::Space,
         Concern::OldRelease,
