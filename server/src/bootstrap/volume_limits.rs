@@ -96,7 +96,10 @@ impl Limits {
             return self;
         }
         if has_log {
-            self = self.with_log_within(data.bytes / 3);
+            // A long log stays as long as it leaves the store room for a snapshot.
+            let store_bytes = (self.quota_bytes / 2).saturating_mul(5);
+            let store_bytes = store_bytes.saturating_add(self.overhead_bytes(false));
+            self = self.with_log_within(data.bytes.saturating_sub(store_bytes).max(data.bytes / 3));
         }
         self.hot_bytes = self.hot_bytes.min(HOT_BYTES_MIN.max(data.bytes / 16));
         let room_bytes = data.bytes.saturating_sub(self.overhead_bytes(has_log));
@@ -230,6 +233,16 @@ mod tests {
             let needed_bytes = 2 * quota_bytes + limits.overhead_bytes(true);
             assert!(needed_bytes <= shared.unwrap().bytes, "{mebibytes}");
         }
+    }
+
+    #[test]
+    fn a_long_log_stays_on_a_volume_that_was_enlarged_for_it() {
+        let asked = Limits {
+            kept_bytes: 2 << 30,
+            ..DEFAULTS
+        };
+        assert_eq!(asked.within(volume(1, 10240), volume(1, 10240)), asked);
+        assert!(asked.within(volume(1, 6656), volume(1, 6656)).kept_bytes < asked.kept_bytes);
     }
 
     #[test]
