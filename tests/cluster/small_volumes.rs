@@ -13,7 +13,7 @@ use crate::space::{LIMIT, put_value};
 use crate::support::{incompressible, revision, server_behind};
 
 /// The first member has a volume of 100 MiB; `None` if this system cannot make one.
-async fn on_a_small_volume(options: Options) -> Option<Cluster> {
+fn launch(options: Options) -> Option<Cluster> {
     const UNSHARE: &str = "unshare --map-root-user --mount";
     let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
     let probed = std::process::Command::new("sh")
@@ -31,6 +31,11 @@ async fn on_a_small_volume(options: Options) -> Option<Cluster> {
     let server = server_behind(&prefix, data.with_extension("sh"));
     cluster.set_member_binary(0, Some(server)).unwrap();
     cluster.start_all().unwrap();
+    Some(cluster)
+}
+
+async fn on_a_small_volume(options: Options) -> Option<Cluster> {
+    let mut cluster = launch(options)?;
     cluster.wait_ready().await.unwrap();
     Some(cluster)
 }
@@ -181,11 +186,11 @@ async fn a_standby_seeds_on_a_small_volume() {
     let primary = Cluster::start(Options::new(1)).await.unwrap();
     put_value(&primary, "k", 0).await.unwrap();
     let options = moving::following(Options::new(1), &primary.urls());
-    let Some(standby) = on_a_small_volume(options).await else {
+    let Some(standby) = launch(options) else {
         return;
     };
     moving::wait_phase(&standby, MovePhase::Following)
         .await
         .unwrap();
-    assert_eq!(revision(&standby, 0).await, 2);
+    assert_eq!(standby.status(0).await.unwrap().header.unwrap().revision, 2);
 }

@@ -37,7 +37,7 @@ pub async fn until<T, E: Display>(
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(seen)) => seen.to_string(),
             Err(_) if seen.is_empty() => "no answer".to_owned(),
-            Err(_) => format!("{seen}, and then no answer"),
+            Err(_) => format!("{seen}, and then no answer for {left:.1?}"),
         };
         if started.elapsed() >= deadline {
             return Err(Error::Timeout {
