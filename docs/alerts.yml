@@ -261,7 +261,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use a file of --{{ $labels.flag }}, and would not start again. Its log names the file."
+          summary: "{{ $labels.instance }} cannot use --{{ $labels.flag }}, and may not start again. Its log has the cause."
           runbook: docs/runbook.md#quoinstartfilefailing
 
       - alert: quoinAuditLinesLost

@@ -1,6 +1,7 @@
 //! Checks the files that a member needs to open only when it starts. A file that an operator
 //! has deleted or broken would otherwise show first when the member cannot start.
 //!
+//! It also checks the `--initial-cluster` of a managed member, which only a start on an empty volume reads.
 //! TLS files and the key file are reloaded in use, and report their own failures.
 
 use std::path::{Path, PathBuf};
@@ -58,6 +59,12 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
         let check = move || own.iter().flatten().try_for_each(|it| check_log(it));
         spawn(context, flag, &files, check);
     }
+    if config.extended().manages_membership && !config.discovers() {
+        let own = Arc::clone(config);
+        let check = move || own.check_first_boot().map_err(io::Error::other);
+        let warning = "this member could not replace a lost disk; correct --initial-cluster";
+        repeat(context, "initial-cluster", warning, check);
+    }
 }
 
 /// Creates nothing, because logrotate may be between its rename and its own creation.
@@ -100,12 +107,22 @@ fn spawn<E: std::error::Error + Send + 'static>(
     if files.iter().all(Option::is_none) || files.iter().flatten().any(is_pipe) {
         return;
     }
+    let warning = "a file for the next start is unusable; fix it before a restart";
+    repeat(context, flag, warning, load);
+}
+
+fn repeat<E: std::error::Error + Send + 'static>(
+    context: &Context,
+    flag: &'static str,
+    warning: &'static str,
+    load: impl Fn() -> Result<(), E> + Clone + Send + 'static,
+) {
     let is_failing = Arc::new(AtomicBool::new(false));
     let exported = Arc::clone(&is_failing);
     context.metrics.add_source(
         SourceKind::Gauge,
         "quoin_start_file_failing",
-        "1 while a file of this flag is unusable, so that the member would not start.",
+        "1 while this flag or a file of it is unusable, so that the member would not start.",
         &[("flag", flag)],
         move || f64::from(exported.load(Ordering::Relaxed)),
     );
@@ -122,11 +139,7 @@ fn spawn<E: std::error::Error + Send + 'static>(
             let was_failing = is_failing.swap(loaded.is_err(), Ordering::Relaxed);
             if let (Err(error), false) = (loaded, was_failing) {
                 let error = error_chain(&error);
-                tracing::error!(
-                    flag,
-                    error,
-                    "a file for the next start is unusable; fix it before a restart"
-                );
+                tracing::error!(flag, error, "{warning}");
             }
         }
     };

@@ -6,6 +6,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 
 use super::ctl;
+use crate::client_tls::{command, finish};
 use crate::managed::{MANAGED, lose_disk, start};
 use crate::support::{get, put, put_request};
 
@@ -234,4 +235,24 @@ async fn any_guarded_member_keeps_the_cluster_from_starting_empty() {
         cluster.start_all().unwrap();
         crate::managed::wait_logged(&cluster, "forbids a new cluster").await;
     }
+}
+
+#[tokio::test]
+async fn a_managed_member_reports_a_list_with_which_it_could_not_replace_its_disk() {
+    let mut cluster = Cluster::start(Options::new(1).flags([MANAGED]))
+        .await
+        .unwrap();
+    cluster.terminate(0).await.unwrap();
+    let outdated = "--initial-cluster=m0=http://127.0.0.1:1";
+    cluster.set_flags(0, &[outdated]).unwrap();
+    start(&mut cluster, &[0]).await;
+    let mut status = command(&format!("--endpoints={} status", cluster.url(0)));
+    let is_told = || {
+        finish(&mut status, "")
+            .1
+            .contains("could not replace a lost disk")
+    };
+    wait::until_true("the problem", wait::DEADLINE, is_told)
+        .await
+        .unwrap();
 }

@@ -248,7 +248,7 @@ impl Findings {
             self.add(
                 "quota",
                 format!("{name} uses {percent:.0} % of its quota"),
-                &space::advice(survey),
+                &space::member_advice(survey, answer),
             );
         }
         if answer
@@ -307,6 +307,13 @@ impl Findings {
         let files = metrics.samples("quoin_start_file_failing");
         for (labels, _) in files.filter(|it| it.1 > 0.0) {
             let flag = shown(labels);
+            if flag.contains("initial-cluster") {
+                let problem = format!("{name} could not replace a lost disk, or restore itself");
+                let next = "give every member the present names and peer URLs in \
+                            --initial-cluster, and restart them one at a time";
+                self.add("initial-cluster", problem, next);
+                continue;
+            }
             let problem = format!("{name} cannot use a file ({flag}), and would not start again");
             self.add(
                 "start-file",

@@ -10,6 +10,8 @@ use crate::{output::plain, unit};
 pub(super) const QUOTA_PERCENT_MAX: f64 = 80.0;
 /// A member lowers a quota that its volume cannot hold.
 const RAISE: &str = "raise --quota-backend-bytes (on volumes of three times that size)";
+/// Below this much free space, a member with default flags may count its files' size instead.
+const CRAMPED_BYTES: f64 = (784 << 20) as f64;
 const PREFIXES_COUNT: usize = 3;
 
 /// Asks only if a store is nearly full. etcd does not answer, and Quoin only to root.
@@ -41,7 +43,35 @@ pub(super) fn alarm_advice(survey: &Survey) -> String {
     }
 }
 
-pub(super) fn advice(survey: &Survey) -> String {
+/// A learner raises no alarm, so its quota is no reason to drop the cluster's history.
+pub(super) fn member_advice(survey: &Survey, answer: &Answer) -> String {
+    match answer.status.as_ref().is_some_and(|it| it.is_learner) {
+        true => format!("for that learner, {RAISE}, or remove it"),
+        false => advice(survey),
+    }
+}
+
+/// Whether the quota is nearly used up because it counts the files, as on a crowded volume.
+fn is_cramped(answer: &Answer) -> bool {
+    let value = |name| answer.metrics.value(name);
+    let data_bytes = answer.status.as_ref().map(|it| it.db_size_in_use as f64);
+    quota_percent(answer) >= Some(QUOTA_PERCENT_MAX)
+        && value("quoin_quota_used_bytes") >= data_bytes
+        && value("quoin_volume_available_bytes").is_some_and(|it| it < CRAMPED_BYTES)
+}
+
+fn advice(survey: &Survey) -> String {
+    match survey.answers().any(is_cramped) {
+        true => format!(
+            "first delete other files on that member's volume, or enlarge it: with so little free \
+             space, the quota counts the size of the store's files. Otherwise {}",
+            advice_for_data(survey)
+        ),
+        false => advice_for_data(survey),
+    }
+}
+
+fn advice_for_data(survey: &Survey) -> String {
     let headers = survey.answers().filter_map(|it| it.status.as_ref()?.header);
     let revision = headers.map(|it| it.revision).max().unwrap_or(1);
     let largest = match survey.largest_prefixes.join(", ") {

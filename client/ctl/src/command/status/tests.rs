@@ -4,7 +4,7 @@ use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 use quoin_client::proto::quoinapipb::PeerLink;
 
 use super::survey::{Answer, Member, Survey};
-use super::{disks, inquiry, pages, problems};
+use super::{disks, inquiry, pages, problems, space};
 use crate::metrics::Metrics;
 
 fn serving(metrics: &str) -> Member {
@@ -54,6 +54,10 @@ fn each_metric_has_its_finding() {
         ("quoin_encryption_key_file_failing 1", "key-file"),
         ("quoin_audit_failing 1", "audit-log"),
         (r#"quoin_start_file_failing{flag="follow"} 1"#, "start-file"),
+        (
+            r#"quoin_start_file_failing{flag="initial-cluster"} 1"#,
+            "initial-cluster",
+        ),
         ("quoin_backend_step_seconds 30", ""),
         ("quoin_backend_step_seconds 31", "backend-stalls"),
         ("quoin_move_phase 2", ""),
@@ -231,4 +235,23 @@ fn a_repair_is_advised_only_beside_a_sound_member() {
         };
         assert!(problems::of(&survey)[0].next.contains(advice));
     }
+}
+
+#[test]
+fn the_advice_for_a_full_quota_fits_its_cause() {
+    let advice = |free_bytes: u64, is_learner: bool| {
+        let mut member = serving(&format!(
+            "quoin_quota_used_bytes 9\nquoin_volume_available_bytes {free_bytes}"
+        ));
+        let answer = member.answer.as_mut().unwrap();
+        answer.status.as_mut().unwrap().is_learner = is_learner;
+        let survey = Survey {
+            members: vec![member],
+            ..Survey::default()
+        };
+        space::member_advice(&survey, survey.answers().next().unwrap())
+    };
+    assert!(advice(1 << 30, false).starts_with("run 'quoinctl compaction"));
+    assert!(advice(180 << 20, false).starts_with("first delete other files"));
+    assert!(!advice(1 << 30, true).contains("compaction"));
 }
