@@ -258,3 +258,24 @@ async fn assert_start_fails(cluster: &mut Cluster, summary: &str, path: &str) {
     assert!(text("error").contains(path), "{path}: {last}");
     cluster.kill(0).unwrap();
 }
+
+#[tokio::test]
+async fn a_sound_member_is_exported_while_another_is_quarantined() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    put(&cluster, 0, "k", "v").await;
+    cluster.terminate(2).await.unwrap();
+    let data = cluster.member(2).unwrap().data.clone();
+    let quarantine = r#"{"format":1,"found_index":1,"differed_index":1}"#;
+    fs::write(data.join("member/quarantine.json"), quarantine).unwrap();
+    cluster.start_member(2).unwrap();
+    let run = |line: &str| {
+        let line = format!("--endpoints={} {line}", cluster.url(0));
+        finish(&mut command(&line), "")
+    };
+    let is_raised = || run("alarm list").1.contains("CORRUPT");
+    let raised = wait::until_true("the alarm", wait::DEADLINE, is_raised);
+    raised.await.unwrap();
+    let file = data.with_extension("db");
+    let (status, _, errors) = run(&format!("export --to-etcd={}", file.display()));
+    assert!(status == 0 && !errors.contains("CORRUPT"), "{errors}");
+}

@@ -1,6 +1,6 @@
 //! A member on a volume that is far smaller than the default quota.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest};
 use quoin_proto::quoinapipb::MovePhase;
@@ -10,10 +10,11 @@ use tonic::Code;
 
 use crate::managed::{MANAGED, wait_archived};
 use crate::space::{LIMIT, put_value};
-use crate::support::{incompressible, revision, server_behind};
+use crate::support::{incompressible, put, revision, server_behind};
 
-/// The first member has a volume of 100 MiB; `None` if this system cannot make one.
-fn launch(options: Options) -> Option<Cluster> {
+/// Gives a member a volume of 100 MiB; `None` if this system cannot make one.
+#[expect(clippy::print_stderr, reason = "a skipped test says so")]
+fn shrink(cluster: &mut Cluster, position: usize) -> Option<()> {
     const UNSHARE: &str = "unshare --map-root-user --mount";
     let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");
     let probed = std::process::Command::new("sh")
@@ -23,13 +24,19 @@ fn launch(options: Options) -> Option<Cluster> {
         eprintln!("skipped: this system allows no mount namespace");
         return None;
     }
-    let mut cluster = Cluster::prepare(options).unwrap();
-    let data = cluster.member(0).unwrap().data.clone();
+    let data = cluster.member(position).unwrap().data.clone();
     fs::create_dir_all(&data).unwrap();
     let mount = format!("mount -t tmpfs -o size=100m,mode=700 none {data:?}");
     let prefix = format!("exec {UNSHARE} sh -c '{mount} && exec \"$@\"' -");
     let server = server_behind(&prefix, data.with_extension("sh"));
-    cluster.set_member_binary(0, Some(server)).unwrap();
+    cluster.set_member_binary(position, Some(server)).unwrap();
+    Some(())
+}
+
+/// Starts a cluster whose first member has such a volume.
+fn launch(options: Options) -> Option<Cluster> {
+    let mut cluster = Cluster::prepare(options).unwrap();
+    shrink(&mut cluster, 0)?;
     cluster.start_all().unwrap();
     Some(cluster)
 }
@@ -193,4 +200,30 @@ async fn a_standby_seeds_on_a_small_volume() {
         .await
         .unwrap();
     assert_eq!(standby.status(0).await.unwrap().header.unwrap().revision, 2);
+}
+
+#[tokio::test]
+async fn a_learner_on_a_small_volume_stops_no_writes() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let learner = cluster.add_member(0, true).await.unwrap();
+    if shrink(&mut cluster, learner).is_none() {
+        return;
+    }
+    cluster.start_member(learner).unwrap();
+    let mut seeds = 0..;
+    let is_over = wait::until("the learner's quota", LIMIT, async || {
+        for seed in seeds.by_ref().take(10) {
+            put_value(&cluster, "k", seed).await.unwrap();
+        }
+        let status = cluster.status(learner).await.map_err(|it| it.to_string())?;
+        let is_over = status.db_size_in_use > status.db_size_quota;
+        is_over.then_some(()).ok_or(format!("{status:?}"))
+    });
+    is_over.await.unwrap();
+    // A voter looks twice a second, and only after a put.
+    for _ in 0..10 {
+        put(&cluster, 0, "k", "small").await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0]);
 }

@@ -267,11 +267,12 @@ impl Findings {
             let next = "give each member's HTTP URL in --metrics-endpoints; check --host-whitelist";
             self.add("unchecked", problem, next);
         }
+        self.of_next_start(name, answer);
         self.of_upkeep(name, answer);
     }
 
-    /// Certificates, stalls and data set aside, which only the member's metrics show.
-    fn of_upkeep(&mut self, name: &str, answer: &Answer) {
+    /// What lets a member serve now, but would stop its next start, snapshot or restore.
+    fn of_next_start(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
         if let Some(bytes @ 1.0..) = metrics.value("quoin_volume_shortfall_bytes") {
             let problem = format!(
@@ -296,14 +297,6 @@ impl Findings {
                         with the key that 'quoinctl encryption status' names";
             self.add("key-file", problem, next);
         }
-        if metrics.is_set("quoin_audit_failing") {
-            let next = "make room for it, or see the member's log; a restart loses the last lines";
-            self.add(
-                "audit-log",
-                format!("{name} cannot write its audit log"),
-                next,
-            );
-        }
         let files = metrics.samples("quoin_start_file_failing");
         for (labels, _) in files.filter(|it| it.1 > 0.0) {
             let flag = shown(labels);
@@ -319,6 +312,19 @@ impl Findings {
                 "start-file",
                 problem,
                 "put back the file that its log names",
+            );
+        }
+    }
+
+    /// Certificates, stalls and data set aside, which only the member's metrics show.
+    fn of_upkeep(&mut self, name: &str, answer: &Answer) {
+        let metrics = &answer.metrics;
+        if metrics.is_set("quoin_audit_failing") {
+            let next = "make room for it, or see the member's log; a restart loses the last lines";
+            self.add(
+                "audit-log",
+                format!("{name} cannot write its audit log"),
+                next,
             );
         }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {
