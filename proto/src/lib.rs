@@ -41,6 +41,10 @@ pub fn parse_point(text: &str) -> Option<quoinapipb::HistoryPoint> {
 /// cluster id in decimal.
 pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 
+/// The metadata key under which a reply to `Ancestry.Check` tells what a standby has last copied:
+/// its source's timeline in the archive, a space, and a [point](parse_point). Term 0 is unknown.
+pub const FOLLOWED_KEY: &str = "quoin-followed";
+
 /// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with
 /// its source. Its value is `standby` or `promoted`.
 pub const UNCOMPARED_KEY: &str = "quoin-uncompared";

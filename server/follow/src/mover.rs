@@ -135,6 +135,19 @@ impl Mover {
             .then(|| Note::SourceEpoch.encode(local, ""))
     }
 
+    /// The value of [`quoin_proto::FOLLOWED_KEY`]; `None` unless the source had an archive.
+    pub fn followed(&self) -> Option<String> {
+        let local = &self.local;
+        let timeline = Some(Note::SourceTimeline.read(local)).filter(|it| !it.is_empty())?;
+        let epoch = Note::SourceEpoch.read_despite_cuts(local);
+        let epoch = epoch.as_deref().filter(|it| !it.is_empty());
+        let revision = match local.mark().follows() {
+            true => local.revision(),
+            false => local.cut_revision(),
+        };
+        Some(format!("{timeline} {}.{revision}", epoch.unwrap_or("0.0")))
+    }
+
     /// This member's view, with the leader's figures of up to a second ago.
     fn local_status(&self) -> MoveStatusResponse {
         status::of(&self.local)

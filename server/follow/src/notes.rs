@@ -76,6 +76,13 @@ impl Note {
         text.unwrap_or_default().to_owned()
     }
 
+    /// Like [`Self::read`] for a note whose subject is the source and the cut, after any cuts.
+    pub(crate) fn read_despite_cuts(self, local: &Local) -> Option<String> {
+        let stored = local.cluster.published_name(MOVE_NOTE_ID + self as u64)?;
+        let rest = stored.strip_prefix(&format!("{}.", local.mark().source.instance))?;
+        rest.split_once(' ').map(|(_, text)| text.to_owned())
+    }
+
     pub(crate) fn number(self, local: &Local) -> Option<i64> {
         self.read(local).parse().ok()
     }

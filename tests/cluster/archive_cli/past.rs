@@ -3,7 +3,7 @@
 use std::fs;
 
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::wait;
+use quoin_tests::{moving, wait};
 use serde_json::{Value, json};
 
 use super::{clock::marked_time, fixture::Site, ownership::BUMP};
@@ -215,6 +215,18 @@ async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
     let archive = clone.path("archive");
     let line = format!("revert /a --to=3 --yes --archive={}", archive.display());
     own.says(&line, 1, "nothing shows that it descends");
+    // Nor that of the original's standby, although the clone has its source's id and timeline.
+    let urls = own.cluster.urls();
+    let standby = moving::start_follower(Options::new(1), &urls)
+        .await
+        .unwrap();
+    own.run_at(&standby.url(0), "move cut --yes --force --max-pause=20s", 0);
+    let (_, errors) = own.run_at(&standby.url(0), &line, 1);
+    assert!(
+        errors.contains("nothing shows that it descends"),
+        "{errors}"
+    );
+    own.run_at(&standby.url(0), "diff /a --from=3 --archive=archive", 0);
 }
 
 #[tokio::test]

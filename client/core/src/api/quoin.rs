@@ -63,6 +63,31 @@ impl Client {
         .await
     }
 
+    /// The timeline and the point up to which a standby has copied its source, also after its
+    /// promotion. `None` if the source had no archive, and before 0.12.15.
+    ///
+    /// # Errors
+    /// As [`Self::check_ancestry`].
+    #[doc(hidden)]
+    pub async fn followed(&self) -> Result<Option<(String, HistoryPoint)>, Error> {
+        let check = |channel, request: tonic::Request<AncestryRequest>| async move {
+            let reply = AncestryClient::new(channel).check(request).await?;
+            let followed = reply
+                .metadata()
+                .get(quoin_proto::FOLLOWED_KEY)
+                .and_then(|text| {
+                    let (timeline, point) = text.to_str().ok()?.split_once(' ')?;
+                    Some((timeline.to_owned(), quoin_proto::parse_point(point)?))
+                });
+            Ok(reply.map(|_| followed))
+        };
+        let request = AncestryRequest::default();
+        (self
+            .core
+            .unary(Repeat::Always, self.timeout, request, check))
+        .await
+    }
+
     /// One page of the changes of a key, newest first.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         crc32fast::hash(archive.config.url.to_string().as_bytes())
     );
     let Some(interval) = archive.config.check_interval else {
-        return publish_unchecked(worker, timeline, &format!(" at {place}")).await;
+        return publish_key(worker, timeline, &format!(" at {place}")).await;
     };
     if (checked.subject.rsplit_once(" at ")).is_some_and(|(_, checked)| checked != place) {
         // The operator has moved the archive, and nothing has read it there.
@@ -91,16 +91,15 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                 .store(!checked.is_failing, Ordering::Relaxed);
             ended = Instant::now();
         }
-        (checked.key, checked.base_bytes) = (archive.key().map(|key| key.id()), chain.base.bytes);
+        checked.key = archive.key().map(|key| key.id());
         // The next tick commits it again, also if a deposed leader's note arrives late.
         let _ = member.publish(timeline.id(), &checked).await;
         sleep(archive.tick()).await;
     }
 }
 
-/// Without checks, the other members still compare their keys with the leader's, and their volumes
-/// with the base.
-async fn publish_unchecked(worker: &Worker, timeline: &Timeline, place: &str) {
+/// Without checks, the other members still compare their keys with the leader's.
+async fn publish_key(worker: &Worker, timeline: &Timeline, place: &str) {
     loop {
         let mut checked: Checked = worker.member.note(timeline.id());
         let key = worker.archive.key().map(|key| key.id());
@@ -109,11 +108,9 @@ async fn publish_unchecked(worker: &Worker, timeline: &Timeline, place: &str) {
         let key = key.or(checked.key.clone().filter(|_| !is_moved));
         if checked.key != key || is_moved && key.is_some() {
             (checked.key, checked.subject, checked.succeeded_at) = (key, place.to_owned(), 0);
+            // The next tick tries again.
+            let _ = worker.member.publish(timeline.id(), &checked).await;
         }
-        let base_bytes = worker.chain.borrow().as_ref().map(|it| it.base.bytes);
-        checked.base_bytes = base_bytes.unwrap_or(checked.base_bytes);
-        // The next tick tries again.
-        let _ = worker.member.publish(timeline.id(), &checked).await;
         sleep(worker.archive.tick()).await;
     }
 }

@@ -25,9 +25,6 @@ pub(super) struct Checked {
     pub(super) key: Option<String>,
     /// The last check failed.
     pub(super) is_failing: bool,
-    /// The size of the newest base; 0 under a leader before 0.12.15.
-    #[serde(default)]
-    pub(super) base_bytes: u64,
 }
 
 /// The retention under which the timeline is written, in milliseconds; `u64::MAX` for ever, and 0

@@ -63,7 +63,6 @@ impl Duty {
             let sample = Sample {
                 revision: self.replica.store.revision(),
                 used_bytes: self.replica.backend.charged_bytes(),
-                keys_count: self.replica.store.keys_count(),
                 is_refusing: !self.alarmed_members().is_empty(),
             };
             self.plan.lock().sample(sample);

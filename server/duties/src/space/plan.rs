@@ -23,7 +23,6 @@ const HOLD_PERCENT_MAX: u64 = 95;
 pub(super) struct Sample {
     pub(super) revision: i64,
     pub(super) used_bytes: u64,
-    pub(super) keys_count: usize,
     /// Some member has raised NOSPACE.
     pub(super) is_refusing: bool,
 }
@@ -36,8 +35,6 @@ pub(super) struct Plan {
     samples: VecDeque<Sample>,
     /// After a round that freed next to nothing, the store must grow beyond this for another.
     resume_bytes: u64,
-    /// Or a full store must have fewer keys than this, because a deletion adds next to nothing.
-    resume_keys_count: usize,
 }
 
 impl Plan {
@@ -47,7 +44,6 @@ impl Plan {
             percent_bytes: (quota_bytes / 100).max(1),
             samples: VecDeque::new(),
             resume_bytes: 0,
-            resume_keys_count: 0,
         }
     }
 
@@ -71,11 +67,7 @@ impl Plan {
         } else {
             FOLLOWER_PERCENT
         };
-        let has_deleted = percent >= FULL_PERCENT
-            && (self.samples.get(KEPT_LOOKS))
-                .is_some_and(|it| it.keys_count < self.resume_keys_count);
-        let is_futile = now.used_bytes < self.resume_bytes && !has_deleted;
-        if !is_stuck && (percent < begin_percent || is_futile) {
+        if !is_stuck && (percent < begin_percent || now.used_bytes < self.resume_bytes) {
             return None;
         }
         let steps = self.samples.iter().zip(self.samples.iter().skip(1));
@@ -104,9 +96,6 @@ impl Plan {
             true => before_bytes + self.percent_bytes,
             false => 0,
         };
-        // The round has not reached the deletions since the oldest sample.
-        let keys_count = self.samples.back().map_or(0, |it| it.keys_count);
-        self.resume_keys_count = keys_count - keys_count / 100;
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -131,7 +120,6 @@ mod tests {
             plan.sample(Sample {
                 revision,
                 used_bytes: used_bytes(revision),
-                keys_count: 1000,
                 is_refusing,
             });
         }
@@ -160,26 +148,6 @@ mod tests {
             let mut plan = plan(|_| 85, is_refusing);
             plan.compacted(85, 85);
             assert_eq!(plan.target(600, i64::MAX), expected);
-        }
-    }
-
-    #[test]
-    fn a_full_store_is_compacted_ten_seconds_after_a_large_deletion() {
-        for (keys_count, expected) in [(995, None), (900, Some(1001))] {
-            let mut plan = plan(|_| 99, false);
-            plan.compacted(99, 99);
-            for _ in 0..=KEPT_LOOKS {
-                assert_eq!(plan.target(960, i64::MAX), None);
-                plan.sample(Sample {
-                    revision: 1001,
-                    used_bytes: 99,
-                    keys_count,
-                    is_refusing: false,
-                });
-            }
-            assert_eq!(plan.target(960, i64::MAX), expected);
-            plan.compacted(99, 99);
-            assert_eq!(plan.target(960, i64::MAX), None);
         }
     }
 

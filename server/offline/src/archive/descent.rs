@@ -5,7 +5,9 @@
 
 use quoin_archive::Parent;
 use quoin_failpoint::planted;
+use quoin_proto::quoinapipb::HistoryPoint;
 use quoin_store::mvcc::change_set::Position;
+use quoin_store::mvcc::lineage::{Ancestry, EpochId, Point};
 
 use super::REVISION_BUMP;
 use super::{catalog::Catalog, role::Role};
@@ -90,6 +92,41 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         catalog.sequel = view.sequel;
         catalog.follower = view.follower;
     }
+}
+
+/// Whether a standby that has copied the timeline `followed` up to `copied` has had `revision` of
+/// `catalog`. A cluster id would not tell, because equal flags give equal ids.
+#[doc(hidden)]
+pub fn has_copied(
+    (followed, copied): (&str, HistoryPoint),
+    (catalog, revision): (&Catalog, i64),
+    all: &[Catalog],
+) -> bool {
+    let Some(tip) = all.iter().find(|it| it.id() == followed) else {
+        return false;
+    };
+    // A clone goes on in its original's timeline, but under other epochs.
+    let point = Point {
+        epoch: EpochId {
+            term: copied.term,
+            nonce: copied.nonce,
+        },
+        position: Position::of_revision(revision),
+    };
+    let lineage = tip.head.as_ref().and_then(|it| it.lineage.as_ref());
+    let mut last = match lineage.map(|it| it.ancestry(tip.end(), point)) {
+        None | Some(Ancestry::Ancestor | Ancestry::Unknown) => copied.revision,
+        Some(Ancestry::Forked { revision }) => copied.revision.min(revision.unwrap_or(0)),
+        Some(Ancestry::Ahead) => 0,
+    };
+    for timeline in ancestors(tip, all) {
+        if timeline.id() == catalog.id() {
+            return revision <= last;
+        }
+        let parent = (timeline.parent.as_ref()).filter(|_| !timeline.is_parent_presumed());
+        last = last.min(parent.map_or(0, |it| it.revision));
+    }
+    false
 }
 
 fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {

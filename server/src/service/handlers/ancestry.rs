@@ -68,6 +68,9 @@ impl ancestry_server::Ancestry for AncestryService {
                 .metadata_mut()
                 .insert(quoin_proto::SOURCE_ID_KEY, source_id.into());
         }
+        if let Some(text) = context.mover.followed().and_then(|it| it.parse().ok()) {
+            reply.metadata_mut().insert(quoin_proto::FOLLOWED_KEY, text);
+        }
         Ok(reply)
     }
 }

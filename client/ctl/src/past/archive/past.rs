@@ -9,12 +9,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use quoin_client::proto::quoinapipb::{
-    MovePhase, MoveStatusRequest, MoveStatusResponse, Relation, RevisionAtRequest,
-};
+use quoin_client::proto::quoinapipb::{Relation, RevisionAtRequest};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
-    ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
+    ArchiveError, Catalog, Position, Role, Target, Versions, choose, has_copied, is_own_time,
 };
 use tonic::Code;
 
@@ -180,12 +178,14 @@ impl ArchivedPast {
         if !is_suspect {
             return Ok(());
         }
-        // A standby has its source's revisions, but neither its epochs nor its timeline's name.
-        let moving = client.move_status(MoveStatusRequest {}).await;
-        let is_of_source = moving.is_ok_and(|moving| {
-            (catalog.head.as_ref()).is_some_and(|it| it.cluster_id == moving.source_cluster_id)
-                && point.position.revision <= last_copied(&moving)
-        });
+        // A standby has its source's revisions, but its own epochs and timeline.
+        let followed = match client.followed().await {
+            Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => None,
+            reply => reply?,
+        };
+        let state = (catalog, point.position.revision);
+        let is_of_source =
+            followed.is_some_and(|(id, copied)| has_copied((&id, copied), state, &self.catalogs));
         if is_of_source
             || relation_of(client, catalog, Some(point.position)).await? == Relation::Ancestor
         {
@@ -409,15 +409,6 @@ impl ArchivedPast {
 
     fn is_current(&self, catalog: &Catalog) -> bool {
         matches!(&self.place, Place::Writes(id) if id == catalog.id())
-    }
-}
-
-/// The last revision that a cluster has from its source. The source keeps its id when it goes on
-/// alone, as in a drill.
-fn last_copied(moving: &MoveStatusResponse) -> i64 {
-    match moving.phase() {
-        MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => moving.revision,
-        _ => moving.cut_revision,
     }
 }
 
