@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use quoin_archive::{Cause, Kind, Object, Rank};
+use quoin_archive::{Cause, Kind, Object, Rank, Timeline};
 use quoin_store::mvcc::Feed;
 use tokio::time::sleep;
 
 use super::chain::{Chain, Repair};
-use super::{error::Error, worker::Worker};
+use super::{error::Error, notes::BaseSize, worker::Worker};
 
 /// The pause after a failure, unless the base interval is shorter.
 const RETRY_PAUSE: Duration = Duration::from_secs(120);
@@ -32,6 +32,17 @@ pub(super) async fn run(worker: &Worker) {
             tracing::warn!(error, "cannot renew the archive's base; it is retried");
             sleep(RETRY_PAUSE.min(interval)).await;
         }
+        sleep(worker.archive.tick()).await;
+    }
+}
+
+/// Tells every member what a restore would download, since any may be the one that restores. Runs
+/// until dropped.
+pub(super) async fn publish_size(worker: &Worker, timeline: &Timeline) {
+    loop {
+        let size = BaseSize(worker.settled_chain().await.base.bytes >> 20);
+        // The next tick tries again.
+        let _ = worker.member.publish(timeline.id(), &size).await;
         sleep(worker.archive.tick()).await;
     }
 }

@@ -9,7 +9,7 @@ use quoin_state::cluster::ArchiveMark;
 use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
 
-use super::notes::{Checked, Standing};
+use super::notes::{BaseSize, Checked, Standing};
 use super::{archivist::Archivist, shared::Archive};
 
 /// A lag of this much more than the interval is logged.
@@ -102,6 +102,7 @@ fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
 fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let (standing, checked): (Standing, Checked) =
         (member.note(&mark.timeline), member.note(&mark.timeline));
+    let BaseSize(base_size) = member.note(&mark.timeline);
     // Any member may be the one that restores, and each has its own key file.
     let lacks_key = checked
         .key
@@ -112,7 +113,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
-    (figures.base_bytes, figures.interval) = (checked.base_bytes, archive.config.interval);
+    (figures.base_bytes, figures.interval) = (base_size << 20, archive.config.interval);
     figures.check_interval = archive.config.check_interval.unwrap_or_default();
     if lacks_key && !figures.lacks_key {
         tracing::warn!(

@@ -32,6 +32,14 @@ pub(super) struct Checked {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Retention(pub(super) u64);
 
+/// The size of the newest base. In whole MiB, so that a small archive commits none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BaseSize(pub(super) u64);
+
+impl Note for BaseSize {
+    const SLOT: u64 = 5;
+}
+
 impl Note for Standing {
     const SLOT: u64 = archive_note::STANDING_SLOT;
 }

@@ -52,6 +52,7 @@ async fn upkeep(worker: &Worker) {
         let tasks = async {
             tokio::join!(
                 bases::run(worker),
+                bases::publish_size(worker, timeline),
                 ownership::run(worker, timeline),
                 standby_record::run(worker, timeline),
                 check::run(worker, timeline),
