@@ -119,6 +119,11 @@ async fn a_large_deletion_warns_only_if_it_leaves_a_key_in_its_range() {
     ctl(&quoin, &format!("compaction {}", deletions[1] + 1)).unwrap();
     restart(&mut quoin, &[]).await;
     problem(&quoin, &format!("revision {} needs", deletions[1])).await;
+    // The advice must cover the largest one.
+    let filled = fill(&quoin, "app/", 48).await;
+    ctl(&quoin, "del --prefix app/").unwrap();
+    ctl(&quoin, &format!("revert --prefix app/ --to={filled} --yes")).unwrap();
+    problem(&quoin, &format!("revision {} needs", filled + 2)).await;
 }
 
 #[tokio::test]

@@ -35,8 +35,8 @@ type Sizes = VecDeque<Stretch>;
 struct Stretch {
     last_revision: i64,
     bytes: i64,
-    /// Of its largest revision.
-    request_bytes: usize,
+    /// The bytes of its largest request, and that revision.
+    largest: (usize, i64),
 }
 
 /// Revisions a second on both sides.
@@ -191,14 +191,11 @@ async fn check_space(session: &Session) -> Result<()> {
     }
 }
 
-/// Reads the backlog after `surveyed`, up to the first revision that etcd would refuse.
+/// Reads the backlog after `surveyed`, and reports its largest revision if etcd would refuse that.
 async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Result<()> {
-    let (bytes_max, newest) = (session.link()?.source.request_bytes_max, session.revision());
-    if session.mark().mirrored_revision > *surveyed {
-        *surveyed = session.mark().mirrored_revision;
-        session.set_concern(Concern::LargeRevision, None);
-    }
-    while *surveyed < newest && !session.has_concern(Concern::LargeRevision) {
+    let newest = session.revision();
+    *surveyed = session.mark().mirrored_revision.max(*surveyed);
+    while *surveyed < newest {
         let revisions = match backlog::read(&session.store, *surveyed, newest).await {
             // The replay has passed the survey.
             Err(_) if session.mark().mirrored_revision > *surveyed => break,
@@ -208,28 +205,32 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
             read => read?,
         };
         for revision in revisions {
-            let (number, bytes) = (revision.number, revision.bytes);
-            let request_bytes = request_bytes(session, &revision).await?;
-            if request_bytes > bytes_max {
-                let text = format!(
-                    "revision {number} needs a request of {bytes} bytes; before a rollback, \
-                     restart etcd's members with a --max-request-bytes of {}",
-                    2 * bytes
-                );
-                session.set_concern(Concern::LargeRevision, Some(text));
-                break;
-            }
-            *surveyed = number;
+            let request = (request_bytes(session, &revision).await?, revision.number);
+            *surveyed = revision.number;
             let stretch = sizes
                 .pop_back_if(|it| it.bytes < STRETCH_BYTES)
                 .unwrap_or_default();
             sizes.push_back(Stretch {
-                last_revision: number,
-                bytes: stretch.bytes + bytes as i64,
-                request_bytes: stretch.request_bytes.max(request_bytes),
+                last_revision: revision.number,
+                bytes: stretch.bytes + revision.bytes as i64,
+                largest: stretch.largest.max(request),
             });
         }
     }
+    let (bytes_max, mirrored) = (
+        session.link()?.source.request_bytes_max,
+        session.mark().mirrored_revision,
+    );
+    let requests = sizes.iter().map(|it| it.largest);
+    let refused = requests.filter(|&(bytes, number)| bytes > bytes_max && number > mirrored);
+    let problem = refused.max().map(|(bytes, number)| {
+        format!(
+            "revision {number} needs a request of {bytes} bytes; before a rollback, restart \
+             etcd's members with a --max-request-bytes of {}",
+            2 * bytes
+        )
+    });
+    session.set_concern(Concern::LargeRevision, problem);
     Ok(())
 }
 
@@ -280,7 +281,7 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
 
 /// A revision cannot be split, so it may outlast its call, or a lease that waits behind it.
 async fn slow_link(session: &Session, etcd: &Connection, sizes: &Sizes) -> Result<Option<String>> {
-    let bytes = sizes.iter().map(|it| it.request_bytes).max().unwrap_or(0);
+    let bytes = sizes.iter().map(|it| it.largest.0).max().unwrap_or(0);
     if bytes < PROBE_BYTES_MAX {
         return Ok(None);
     }
