@@ -35,6 +35,8 @@ pub(super) struct Plan {
     samples: VecDeque<Sample>,
     /// After a round that freed next to nothing, the store must grow beyond this for another.
     resume_bytes: u64,
+    /// A full store also gets another after so many looks, because a deletion hardly adds to it.
+    resume_looks: usize,
 }
 
 impl Plan {
@@ -44,12 +46,14 @@ impl Plan {
             percent_bytes: (quota_bytes / 100).max(1),
             samples: VecDeque::new(),
             resume_bytes: 0,
+            resume_looks: 0,
         }
     }
 
     pub(super) fn sample(&mut self, sample: Sample) {
         self.samples.truncate(KEPT_LOOKS);
         self.samples.push_front(sample);
+        self.resume_looks = self.resume_looks.saturating_sub(1);
         self.resume_bytes = self
             .resume_bytes
             .min(sample.used_bytes + self.percent_bytes);
@@ -67,7 +71,9 @@ impl Plan {
         } else {
             FOLLOWER_PERCENT
         };
-        if !is_stuck && (percent < begin_percent || now.used_bytes < self.resume_bytes) {
+        let is_futile =
+            now.used_bytes < self.resume_bytes && (percent < FULL_PERCENT || self.resume_looks > 0);
+        if !is_stuck && (percent < begin_percent || is_futile) {
             return None;
         }
         let steps = self.samples.iter().zip(self.samples.iter().skip(1));
@@ -96,6 +102,7 @@ impl Plan {
             true => before_bytes + self.percent_bytes,
             false => 0,
         };
+        self.resume_looks = KEPT_LOOKS;
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -147,6 +154,19 @@ mod tests {
         for (is_refusing, expected) in [(false, None), (true, Some(960))] {
             let mut plan = plan(|_| 85, is_refusing);
             plan.compacted(85, 85);
+            assert_eq!(plan.target(600, i64::MAX), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_full_store_is_compacted_again_without_growth() {
+        for (used_bytes, expected) in [(89, None), (90, Some(1000))] {
+            let mut plan = plan(|_| used_bytes, false);
+            plan.compacted(used_bytes, used_bytes);
+            for _ in 0..KEPT_LOOKS {
+                assert_eq!(plan.target(600, i64::MAX), None);
+                plan.sample(plan.samples[0]);
+            }
             assert_eq!(plan.target(600, i64::MAX), expected);
         }
     }
