@@ -13,8 +13,9 @@ use std::{
     time::Duration,
 };
 
-use quoin_base::config::{AuthToken, LogOutput, ServerConfig};
+use quoin_base::config::{AuthToken, InitialMember, LogOutput, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain, telemetry::metrics::SourceKind};
+use quoin_raft::Member;
 use quoin_state::auth::AuthStore;
 
 use super::root_user;
@@ -60,10 +61,32 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
         spawn(context, flag, &files, check);
     }
     if config.extended().manages_membership && !config.discovers() {
-        let own = Arc::clone(config);
-        let check = move || own.check_first_boot().map_err(io::Error::other);
+        let (own, node, id) = (
+            Arc::clone(config),
+            context.node.clone(),
+            context.header.member_id,
+        );
+        let check = move || {
+            let member = node.membership().into_iter().find(|it| it.id == id);
+            check_own_entry(&own, member).map_err(io::Error::other)
+        };
         let warning = "this member could not replace a lost disk; correct --initial-cluster";
         repeat(context, "initial-cluster", warning, check);
+    }
+}
+
+/// On an empty volume, the member asks with its entry in the list to replace `member`. The leader
+/// agrees only if their URLs are equal.
+fn check_own_entry(config: &ServerConfig, member: Option<Member>) -> Result<(), String> {
+    config.check_first_boot()?;
+    let entry = (config.initial_cluster.iter()).find(|it| it.name == config.name);
+    match (entry.map(InitialMember::peer_url_texts), member) {
+        (Some(listed), Some(member)) if listed != member.peer_urls => Err(format!(
+            "--initial-cluster has {} for this member, and the cluster has {}",
+            listed.join(","),
+            member.peer_urls.join(",")
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -244,7 +244,9 @@ async fn a_managed_member_reports_a_list_with_which_it_could_not_replace_its_dis
         .unwrap();
     cluster.terminate(0).await.unwrap();
     let outdated = "--initial-cluster=m0=http://127.0.0.1:1";
-    cluster.set_flags(0, &[outdated]).unwrap();
+    // With this state, even an empty member would not compare its flags.
+    let existing = "--initial-cluster-state=existing";
+    cluster.set_flags(0, &[outdated, existing]).unwrap();
     start(&mut cluster, &[0]).await;
     let mut status = command(&format!("--endpoints={} status", cluster.url(0)));
     let is_told = || {
