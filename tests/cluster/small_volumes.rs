@@ -189,7 +189,7 @@ async fn a_base_from_before_a_compaction_counts_towards_the_room_for_a_restore()
 }
 
 #[tokio::test]
-async fn a_standby_seeds_on_a_small_volume() {
+async fn a_standby_seeds_on_a_small_volume_which_stands_in_the_way_of_a_cutover() {
     let primary = Cluster::start(Options::new(1)).await.unwrap();
     put_value(&primary, "k", 0).await.unwrap();
     let options = moving::following(Options::new(1), &primary.urls());
@@ -200,6 +200,9 @@ async fn a_standby_seeds_on_a_small_volume() {
         .await
         .unwrap();
     assert_eq!(standby.status(0).await.unwrap().header.unwrap().revision, 2);
+    let line = format!("--endpoints={} move cut --yes", standby.url(0));
+    let (status, output, _) = crate::client_tls::finish(&mut crate::client_tls::command(&line), "");
+    assert!(status == 1 && output.contains("under 128 MiB"), "{output}");
 }
 
 #[tokio::test]

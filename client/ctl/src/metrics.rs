@@ -2,6 +2,7 @@
 
 /// Room for the next segment of the log and a checkpoint.
 const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
+const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
 
 /// A page in Prometheus' text format, whose samples have no timestamps.
 #[derive(Debug, Default)]
@@ -32,6 +33,10 @@ impl Metrics {
     pub(crate) fn has_room(&self) -> Option<bool> {
         let bytes = self.value("quoin_volume_available_bytes")?;
         (!bytes.is_nan()).then_some(bytes >= AVAILABLE_BYTES_MIN)
+    }
+
+    pub(crate) fn has_stalled_backend(&self) -> bool {
+        self.value("quoin_backend_step_seconds") > Some(BACKEND_STEP_SECONDS_MAX)
     }
 
     pub(crate) fn member_id(&self) -> Option<u64> {

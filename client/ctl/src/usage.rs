@@ -44,7 +44,7 @@ impl Usage {
             match answer {
                 Ok(Some(usage)) if usage.member_id() == member.id => usages.push(usage),
                 _ => crate::complain(&format!(
-                    "Member {:x} does not answer at its client URLs, so its quota is unchecked.",
+                    "Member {:x} does not answer at its client URLs, so its room is unchecked.",
                     member.id
                 )),
             }
@@ -56,14 +56,14 @@ impl Usage {
         self.status.header.unwrap_or_default().member_id
     }
 
+    /// With a load balancer, the metrics may not be this member's.
+    pub(crate) fn own_metrics(&self) -> Option<&Metrics> {
+        Some(&self.metrics).filter(|it| it.member_id() == Some(self.member_id()))
+    }
+
     /// `None` without a quota.
     pub(crate) fn quota_percent(&self) -> Option<i64> {
-        // With a load balancer, the metrics may not be this member's.
-        let is_own = self.metrics.member_id() == Some(self.member_id());
-        let used = self
-            .metrics
-            .value("quoin_quota_used_bytes")
-            .filter(|_| is_own);
+        let used = (self.own_metrics()).and_then(|it| it.value("quoin_quota_used_bytes"));
         let used_bytes = used.map_or(self.status.db_size_in_use, |it| it as i64);
         let quota_bytes = self.status.db_size_quota;
         (quota_bytes > 0).then(|| used_bytes.saturating_mul(100) / quota_bytes)

@@ -2,26 +2,20 @@
 
 use std::time::Duration;
 
-use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::finding::Kind;
 use quoin_client::proto::quoinapipb::move_request::Verb;
 use quoin_client::proto::quoinapipb::{Finding, MovePhase, MoveRequest, MoveResponse, SourceKind};
 use quoin_client::proto::reason::UNFENCED;
 use quoin_client::{Client, Error, ServerErrorKind};
 
-use super::report;
 use super::status::{self, Monitor, POLL_PAUSE};
+use super::{members, report};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output;
 use crate::stop::Stop;
-use crate::usage::Usage;
 
-/// As in the leader's check of itself.
-const QUOTA_PERCENT_MAX: i64 = 90;
-/// A member that is down must not hold up a cutover for longer.
-const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 const INTERRUPTED: &str = "interrupted, but the leader goes on with it\nNext: `quoinctl move \
     abort` ends it, and `quoinctl move status` shows how far it is";
 
@@ -39,7 +33,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     if matches!(verb, Verb::Cut | Verb::Rehearse)
         && status.phase() == MovePhase::Following
         && !request.force
-        && let obstacles @ [_, ..] = &full_followers(&client).await[..]
+        && let obstacles @ [_, ..] = &members::obstacles(&client).await[..]
     {
         return refuse(&client, request, replicates, obstacles, is_json).await;
     }
@@ -121,30 +115,6 @@ async fn refuse(
     reply.findings.extend_from_slice(obstacles);
     reply.is_done = false;
     conclude(is_json, Verb::Rehearse, &reply)
-}
-
-/// The leader checks only its own quota, and any member's NOSPACE stops the writes after a cutover.
-/// If the cluster does not answer here, the verb says why.
-async fn full_followers(client: &Client) -> Vec<Finding> {
-    let Ok(status) = client.status(StatusRequest {}).await else {
-        return Vec::new();
-    };
-    let followers = Usage::of_others(client, status.leader, FOLLOWER_TIMEOUT).await;
-    let obstacle = |usage: Usage| {
-        let percent = usage
-            .quota_percent()
-            .filter(|it| *it >= QUOTA_PERCENT_MAX)?;
-        let text = format!(
-            "member {:x} uses {percent} % of its quota; raise --quota-backend-bytes, on volumes of \
-             three times that size",
-            usage.member_id()
-        );
-        Some(Finding {
-            kind: Kind::Obstacle.into(),
-            text,
-        })
-    };
-    Vec::from_iter(followers.into_iter().flatten().filter_map(obstacle))
 }
 
 fn request(verb: Verb, flags: Flags<'_>) -> Result<MoveRequest, Failure> {

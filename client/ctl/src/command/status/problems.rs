@@ -232,7 +232,7 @@ impl Findings {
                 next,
             );
         }
-        if answer.has_stalled_backend() {
+        if metrics.has_stalled_backend() {
             let problem =
                 format!("the volume of {name}'s data does not answer, so it will stop serving");
             self.add(

@@ -7,8 +7,6 @@ use quoin_client::{Client, Error};
 use crate::metrics::Metrics;
 use crate::output::plain;
 
-const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
-
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The listed members by name, and then the endpoints that lead to none of them.
@@ -151,13 +149,9 @@ impl Answer {
         self.metrics.is_set("quoin_state_digest_quarantined")
     }
 
-    pub(super) fn has_stalled_backend(&self) -> bool {
-        self.metrics.value("quoin_backend_step_seconds") > Some(BACKEND_STEP_SECONDS_MAX)
-    }
-
     /// Such a member serves reads, but acknowledges no entry.
     fn has_stalled_disk(&self) -> bool {
-        self.has_stalled_backend()
+        self.metrics.has_stalled_backend()
             || self
                 .links
                 .as_ref()

@@ -1,0 +1,51 @@
+//! Finds the members that could not take the writes after a cutover.
+//!
+//! The leader checks only its own quota. Any member's NOSPACE stops all writes, and a member whose
+//! volume is full or hangs soon leaves the quorum.
+
+use std::time::Duration;
+
+use quoin_client::Client;
+use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
+
+use crate::metrics::Metrics;
+use crate::usage::Usage;
+
+/// As in the leader's check of itself.
+const QUOTA_PERCENT_MAX: i64 = 90;
+/// A member that is down must not hold up a cutover for longer.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// If the cluster does not answer here, the verb says why.
+pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
+    let Ok(asked) = Usage::ask(client).await else {
+        return Vec::new();
+    };
+    // Of several endpoints, another one may have shown its metrics.
+    let asked = Some(asked).filter(|it| it.own_metrics().is_some());
+    let known_id = asked.as_ref().map_or(0, Usage::member_id);
+    let others = Usage::of_others(client, known_id, MEMBER_TIMEOUT).await;
+    let members = asked.into_iter().chain(others.into_iter().flatten());
+    Vec::from_iter(members.filter_map(|member| {
+        Some(Finding {
+            kind: Kind::Obstacle.into(),
+            text: format!("member {:x} {}", member.member_id(), obstacle(&member)?),
+        })
+    }))
+}
+
+fn obstacle(member: &Usage) -> Option<String> {
+    let metrics = member.own_metrics();
+    if metrics.and_then(Metrics::has_room) == Some(false) {
+        return Some("has a volume with under 128 MiB, or no inodes, free; make room".to_owned());
+    }
+    if metrics.is_some_and(Metrics::has_stalled_backend) {
+        return Some("has a data volume that does not answer; see `quoinctl status`".to_owned());
+    }
+    let is_follower = member.status.leader != member.member_id();
+    let percent = (member.quota_percent()).filter(|it| is_follower && *it >= QUOTA_PERCENT_MAX)?;
+    Some(format!(
+        "uses {percent} % of its quota; raise --quota-backend-bytes, on volumes of three times \
+         that size"
+    ))
+}
