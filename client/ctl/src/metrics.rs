@@ -2,6 +2,8 @@
 
 /// Room for the next segment of the log and a checkpoint.
 const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
+/// With less free space, the quota may count the files' size (docs/storage.md).
+pub(crate) const AMPLE_BYTES: i64 = (512 + 272) << 20;
 const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
 
 /// A page in Prometheus' text format, whose samples have no timestamps.

@@ -44,7 +44,8 @@ impl Usage {
             match answer {
                 Ok(Some(usage)) if usage.member_id() == member.id => usages.push(usage),
                 _ => crate::complain(&format!(
-                    "Member {:x} does not answer at its client URLs, so its room is unchecked.",
+                    "Member {:x} does not answer at its client URLs, so its quota and its volumes \
+                     are unchecked.",
                     member.id
                 )),
             }

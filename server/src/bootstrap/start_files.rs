@@ -1,7 +1,7 @@
 //! Checks the files that a member needs to open only when it starts. A file that an operator
 //! has deleted or broken would otherwise show first when the member cannot start.
 //!
-//! It also checks the `--initial-cluster` of a managed member, which only a start on an empty volume reads.
+//! It also checks a managed member's `--initial-cluster`, which counts only on an empty volume.
 //! TLS files and the key file are reloaded in use, and report their own failures.
 
 use std::path::{Path, PathBuf};

@@ -50,17 +50,8 @@ impl Client {
         &self,
         point: Option<HistoryPoint>,
     ) -> Result<(Relation, Option<HistoryPoint>), Error> {
-        let check = |channel, request: tonic::Request<AncestryRequest>| async move {
-            let reply = AncestryClient::new(channel).check(request).await?;
-            let text = reply.metadata().get(quoin_proto::POINT_KEY);
-            let present = text.and_then(|it| quoin_proto::parse_point(it.to_str().ok()?));
-            Ok(reply.map(|it| (it.relation(), present)))
-        };
-        let request = AncestryRequest { point };
-        (self
-            .core
-            .unary(Repeat::Always, self.timeout, request, check))
-        .await
+        let (relation, text) = self.check_with(point, quoin_proto::POINT_KEY).await?;
+        Ok((relation, text.as_deref().and_then(quoin_proto::parse_point)))
     }
 
     /// The timeline and the point up to which a standby has copied its source, also after its
@@ -70,22 +61,29 @@ impl Client {
     /// As [`Self::check_ancestry`].
     #[doc(hidden)]
     pub async fn followed(&self) -> Result<Option<(String, HistoryPoint)>, Error> {
+        let (_, text) = self.check_with(None, quoin_proto::FOLLOWED_KEY).await?;
+        Ok(text.and_then(|text| {
+            let (timeline, point) = text.split_once(' ')?;
+            Some((timeline.to_owned(), quoin_proto::parse_point(point)?))
+        }))
+    }
+
+    /// The relation of `point`, and the reply's metadata under `key`.
+    async fn check_with(
+        &self,
+        point: Option<HistoryPoint>,
+        key: &'static str,
+    ) -> Result<(Relation, Option<String>), Error> {
         let check = |channel, request: tonic::Request<AncestryRequest>| async move {
             let reply = AncestryClient::new(channel).check(request).await?;
-            let followed = reply
-                .metadata()
-                .get(quoin_proto::FOLLOWED_KEY)
-                .and_then(|text| {
-                    let (timeline, point) = text.to_str().ok()?.split_once(' ')?;
-                    Some((timeline.to_owned(), quoin_proto::parse_point(point)?))
-                });
-            Ok(reply.map(|_| followed))
+            let text = reply.metadata().get(key);
+            let text = text.and_then(|it| it.to_str().ok()).map(str::to_owned);
+            Ok(reply.map(|it| (it.relation(), text)))
         };
-        let request = AncestryRequest::default();
-        (self
-            .core
-            .unary(Repeat::Always, self.timeout, request, check))
-        .await
+        let request = AncestryRequest { point };
+        self.core
+            .unary(Repeat::Always, self.timeout, request, check)
+            .await
     }
 
     /// One page of the changes of a key, newest first.

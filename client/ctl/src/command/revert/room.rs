@@ -7,7 +7,7 @@ use quoin_client::proto::etcdserverpb::StatusResponse;
 use quoin_client::proto::quoinapipb::RevertRequest;
 
 use crate::failure::{Failure, STATUS_ERROR};
-use crate::metrics::Metrics;
+use crate::metrics::{AMPLE_BYTES, Metrics};
 use crate::usage::Usage;
 
 /// What the server charges for a put beside its key and value.
@@ -16,8 +16,6 @@ const PUT_OVERHEAD_BYTES: usize = 256;
 const TOMBSTONE_BYTES: usize = 64;
 /// What a member's log keeps of the parts.
 const LOG_BYTES_MAX: i64 = 512 << 20;
-/// With less free space, the quota may count the files' size (docs/storage.md).
-const AMPLE_BYTES: i64 = LOG_BYTES_MAX + (272 << 20);
 /// `--manage-space` compacts from this share of the quota.
 const MANAGED_PERCENT_MAX: i64 = 80;
 /// A member that is down must not hold up the revert for longer.

@@ -282,8 +282,8 @@ impl Findings {
             // The log may take its share of a larger volume.
             let mebibytes = (2.0 * bytes / f64::from(1 << 20)).ceil();
             let next = format!(
-                "enlarge the volume by at least {mebibytes} MiB, or compact; only the next base \
-                 shrinks by that"
+                "enlarge the volume by at least {mebibytes} MiB, or compact. An archive's base \
+                 keeps its size until the next one"
             );
             self.add("volume-small", problem, &next);
         }

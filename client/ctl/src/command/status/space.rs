@@ -5,13 +5,11 @@ use quoin_client::proto::quoinapipb::{MovePhase, TopRequest};
 
 use super::problems::move_phase;
 use super::survey::{Answer, Survey};
-use crate::{output::plain, unit};
+use crate::{metrics::AMPLE_BYTES, output::plain, unit};
 
 pub(super) const QUOTA_PERCENT_MAX: f64 = 80.0;
 /// A member lowers a quota that its volume cannot hold.
 const RAISE: &str = "raise --quota-backend-bytes (on volumes of three times that size)";
-/// Below this much free space, a member with default flags may count its files' size instead.
-const CRAMPED_BYTES: f64 = (784 << 20) as f64;
 const PREFIXES_COUNT: usize = 3;
 
 /// Asks only if a store is nearly full. etcd does not answer, and Quoin only to root.
@@ -57,7 +55,7 @@ fn is_cramped(answer: &Answer) -> bool {
     let data_bytes = answer.status.as_ref().map(|it| it.db_size_in_use as f64);
     quota_percent(answer) >= Some(QUOTA_PERCENT_MAX)
         && value("quoin_quota_used_bytes") >= data_bytes
-        && value("quoin_volume_available_bytes").is_some_and(|it| it < CRAMPED_BYTES)
+        && value("quoin_volume_available_bytes").is_some_and(|it| it < AMPLE_BYTES as f64)
 }
 
 fn advice(survey: &Survey) -> String {

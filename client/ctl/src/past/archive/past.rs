@@ -154,7 +154,7 @@ impl ArchivedPast {
         let is_suspect = match (&self.place, target) {
             _ if self.source.timeline.is_some() => false,
             (Place::Writes(_), _) => false,
-            // A restore drops all marks, so a copy with one was running beside its original by then.
+            // A restore drops all marks, so a copy with one ran beside its original by then.
             // The epochs clear a forced or recovered cluster, which keeps its marks.
             (Place::Descends, _) => {
                 (revision_in_cluster(client, Target::Time(point.time)).await?).is_some()
