@@ -42,7 +42,8 @@ pub fn parse_point(text: &str) -> Option<quoinapipb::HistoryPoint> {
 pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 
 /// The metadata key under which a reply to `Ancestry.Check` tells what a standby has last copied:
-/// its source's timeline in the archive, a space, and a [point](parse_point). Term 0 is unknown.
+/// its source's timeline in the archive, and a [point](parse_point) for each of the last epochs,
+/// newest first and separated by spaces. Term 0 is unknown.
 pub const FOLLOWED_KEY: &str = "quoin-followed";
 
 /// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with

@@ -145,7 +145,15 @@ impl Mover {
             true => local.revision(),
             false => local.cut_revision(),
         };
-        Some(format!("{timeline} {}.{revision}", epoch.unwrap_or("0.0")))
+        let (epoch, earlier) = (
+            epoch.unwrap_or("0.0"),
+            Note::EarlierEpochs.read_despite_cuts(local),
+        );
+        let text = format!(
+            "{timeline} {epoch}.{revision} {}",
+            earlier.unwrap_or_default()
+        );
+        Some(text.trim_end().to_owned())
     }
 
     /// This member's view, with the leader's figures of up to a second ago.

@@ -43,6 +43,8 @@ pub(crate) enum Note {
     EtcdIndex = 12,
     /// The last revision and the users that came from etcd (`outbound::last_shared`).
     LastShared = 13,
+    /// The last values of `SourceEpoch` with the revisions that they had reached, newest first.
+    EarlierEpochs = 15,
 }
 
 impl Note {
@@ -54,6 +56,7 @@ impl Note {
                 format!("{} ", mark.breaks_count + u64::from(is_before))
             }
             Self::SourceEpoch
+            | Self::EarlierEpochs
             | Self::UsersPoint
             | Self::BumpedRevision
             | Self::Difference

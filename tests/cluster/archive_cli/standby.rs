@@ -496,6 +496,13 @@ async fn a_promoted_standby_with_its_own_archive_reverts_from_its_primarys() {
     )
     .await;
     site.write(&["put k good", "put k bad"]).await;
+    wait_gauge(&standby, "revision", |it| it >= 3).await;
+    // The primary has an election and a write that its archive never sees.
+    site.cluster.terminate(0).await.unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let flag = format!("--archive=file://{}", elsewhere.path().display());
+    site.cluster.set_flags(0, &[&flag]).unwrap();
+    start_and_write(&mut site.cluster, "unarchived").await;
     promote(&mut site, &standby).await;
     site.run_at(
         &standby.url(0),

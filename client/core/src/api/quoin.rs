@@ -54,17 +54,18 @@ impl Client {
         Ok((relation, text.as_deref().and_then(quoin_proto::parse_point)))
     }
 
-    /// The timeline and the point up to which a standby has copied its source, also after its
+    /// The timeline and the points up to which a standby has copied its source, also after its
     /// promotion. `None` if the source had no archive, and before 0.12.15.
     ///
     /// # Errors
     /// As [`Self::check_ancestry`].
     #[doc(hidden)]
-    pub async fn followed(&self) -> Result<Option<(String, HistoryPoint)>, Error> {
+    pub async fn followed(&self) -> Result<Option<(String, Vec<HistoryPoint>)>, Error> {
         let (_, text) = self.check_with(None, quoin_proto::FOLLOWED_KEY).await?;
         Ok(text.and_then(|text| {
-            let (timeline, point) = text.split_once(' ')?;
-            Some((timeline.to_owned(), quoin_proto::parse_point(point)?))
+            let (timeline, points) = text.split_once(' ')?;
+            let points = points.split(' ').map(quoin_proto::parse_point);
+            Some((timeline.to_owned(), points.collect::<Option<_>>()?))
         }))
     }
 

@@ -26,6 +26,9 @@ use crate::users::AUTH_TABLES;
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(300);
 const AUDIT_PAUSE_FACTOR: u32 = 100;
 
+/// Elections that a standby remembers; its source uploads far more often than it has so many.
+const EARLIER_EPOCHS_MAX: usize = 8;
+
 /// Commits what `spool` knows of the source. This must precede the changes that it has returned.
 pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
     if local.mark().is_of_etcd() {
@@ -33,6 +36,17 @@ pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
     }
     let text = |EpochId { term, nonce }| format!("{term}.{nonce}");
     let epoch = spool.epoch.map(text).unwrap_or_default();
+    let before = Note::SourceEpoch.read(local);
+    // The source may be lost before its archive knows the new epoch.
+    if !before.is_empty() && before != epoch && !spool.timeline.is_empty() {
+        let point = format!("{before}.{}", local.revision());
+        let earlier = Note::EarlierEpochs.read(local);
+        let points = [point.as_str()]
+            .into_iter()
+            .chain(earlier.split_whitespace());
+        let points = Vec::from_iter(points.take(EARLIER_EPOCHS_MAX)).join(" ");
+        Note::EarlierEpochs.write(local, &points).await?;
+    }
     Note::SourceEpoch.write(local, &epoch).await?;
     Note::SourceTimeline.write(local, &spool.timeline).await
 }

@@ -98,27 +98,31 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
 /// `catalog`. A cluster id would not tell, because equal flags give equal ids.
 #[doc(hidden)]
 pub fn has_copied(
-    (followed, copied): (&str, HistoryPoint),
+    (followed, copied): (&str, &[HistoryPoint]),
     (catalog, revision): (&Catalog, i64),
     all: &[Catalog],
 ) -> bool {
     let Some(tip) = all.iter().find(|it| it.id() == followed) else {
         return false;
     };
+    let Some(mut last) = copied.first().map(|it| it.revision) else {
+        return false;
+    };
     // A clone goes on in its original's timeline, but under other epochs.
-    let point = Point {
-        epoch: EpochId {
-            term: copied.term,
-            nonce: copied.nonce,
-        },
-        position: Position::of_revision(revision),
+    let ancestry = |copied: &HistoryPoint| {
+        let (term, nonce) = (copied.term, copied.nonce);
+        let (epoch, position) = (EpochId { term, nonce }, Position::of_revision(revision));
+        let lineage = tip.head.as_ref().and_then(|it| it.lineage.as_ref());
+        lineage.map_or(Ancestry::Unknown, |it| {
+            it.ancestry(tip.end(), Point { epoch, position })
+        })
     };
-    let lineage = tip.head.as_ref().and_then(|it| it.lineage.as_ref());
-    let mut last = match lineage.map(|it| it.ancestry(tip.end(), point)) {
-        None | Some(Ancestry::Ancestor | Ancestry::Unknown) => copied.revision,
-        Some(Ancestry::Forked { revision }) => copied.revision.min(revision.unwrap_or(0)),
-        Some(Ancestry::Ahead) => 0,
-    };
+    let is_proof =
+        |it: &HistoryPoint| revision <= it.revision && ancestry(it) == Ancestry::Ancestor;
+    // Only a finalized cluster has epochs.
+    if !copied.iter().any(is_proof) && copied.first().map(ancestry) != Some(Ancestry::Unknown) {
+        return false;
+    }
     for timeline in ancestors(tip, all) {
         if timeline.id() == catalog.id() {
             return revision <= last;

@@ -185,7 +185,7 @@ impl ArchivedPast {
         };
         let state = (catalog, point.position.revision);
         let is_of_source =
-            followed.is_some_and(|(id, copied)| has_copied((&id, copied), state, &self.catalogs));
+            followed.is_some_and(|(id, copied)| has_copied((&id, &copied), state, &self.catalogs));
         if is_of_source
             || relation_of(client, catalog, Some(point.position)).await? == Relation::Ancestor
         {
