@@ -71,8 +71,8 @@ impl Plan {
         } else {
             FOLLOWER_PERCENT
         };
-        let is_futile =
-            now.used_bytes < self.resume_bytes && (percent < FULL_PERCENT || self.resume_looks > 0);
+        let is_repeated = now.used_bytes < self.resume_bytes;
+        let is_futile = is_repeated && (percent < FULL_PERCENT || self.resume_looks > 0);
         if !is_stuck && (percent < begin_percent || is_futile) {
             return None;
         }
@@ -90,7 +90,9 @@ impl Plan {
             target = target.min(compacted.max(0).midpoint(now.revision));
         }
         // A store that refuses writes grows no further.
-        if percent < HOLD_PERCENT_MAX && !self.lasts(KEPT_LOOKS, |it| it.is_refusing) {
+        // A round that is repeated without growth may free nothing, so it is not worth a gap.
+        let is_pressed = percent >= HOLD_PERCENT_MAX && (is_stuck || !is_repeated);
+        if !is_pressed && !self.lasts(KEPT_LOOKS, |it| it.is_refusing) {
             target = target.min(held);
         }
         (target > compacted.max(1)).then_some(target)
@@ -160,7 +162,7 @@ mod tests {
 
     #[test]
     fn only_a_full_store_is_compacted_again_without_growth() {
-        for (used_bytes, expected) in [(89, None), (90, Some(1000))] {
+        for (used_bytes, expected) in [(89, None), (90, Some(1000)), (99, Some(1000))] {
             let mut plan = plan(|_| used_bytes, false);
             plan.compacted(used_bytes, used_bytes);
             for _ in 0..KEPT_LOOKS {
@@ -168,6 +170,7 @@ mod tests {
                 plan.sample(plan.samples[0]);
             }
             assert_eq!(plan.target(600, i64::MAX), expected);
+            assert_eq!(plan.target(600, 700), expected.map(|_| 700));
         }
     }
 
