@@ -67,7 +67,12 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
             context.header.member_id,
         );
         let check = move || {
-            let member = node.membership().into_iter().find(|it| it.id == id);
+            let members = node.membership();
+            // An only member restores itself from its flags, and no leader has to agree.
+            let member = members
+                .iter()
+                .find(|it| it.id == id && members.len() > 1)
+                .cloned();
             check_own_entry(&own, member).map_err(io::Error::other)
         };
         let warning = "this member could not replace a lost disk; correct --initial-cluster";

@@ -239,7 +239,7 @@ async fn any_guarded_member_keeps_the_cluster_from_starting_empty() {
 
 #[tokio::test]
 async fn a_managed_member_reports_a_list_with_which_it_could_not_replace_its_disk() {
-    let mut cluster = Cluster::start(Options::new(1).flags([MANAGED]))
+    let mut cluster = Cluster::start(Options::new(3).flags([MANAGED]))
         .await
         .unwrap();
     cluster.terminate(0).await.unwrap();

@@ -303,7 +303,8 @@ impl Findings {
             if flag.contains("initial-cluster") {
                 let problem = format!("{name} could not replace a lost disk, or restore itself");
                 let next = "give every member the present names and peer URLs in \
-                            --initial-cluster, and restart them one at a time";
+                            --initial-cluster, and restart them one at a time; 'quoinctl member \
+                            list' must show the same URLs";
                 self.add("initial-cluster", problem, next);
                 continue;
             }
