@@ -21,7 +21,15 @@ impl Usage {
     pub(crate) async fn ask(member: &Client) -> Result<Self, Error> {
         let status = member.status(StatusRequest {}).await?;
         let metrics = Metrics(member.metrics().await.unwrap_or_default());
-        Ok(Self { status, metrics })
+        let usage = Self { status, metrics };
+        if usage.metrics.0.is_empty() {
+            crate::complain(&format!(
+                "Member {:x} shows no /metrics at its client URLs, so its volumes are unchecked. \
+                 `quoinctl status` checks them with --metrics-endpoints.",
+                usage.member_id()
+            ));
+        }
+        Ok(usage)
     }
 
     /// Asks all members but `known_id`, and warns of those that do not answer within `limit`.

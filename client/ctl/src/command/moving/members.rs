@@ -22,7 +22,7 @@ pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
         return Vec::new();
     };
     // Of several endpoints, another one may have shown its metrics.
-    let asked = Some(asked).filter(|it| it.own_metrics().is_some());
+    let asked = Some(asked).filter(|it| it.metrics.0.is_empty() || it.own_metrics().is_some());
     let known_id = asked.as_ref().map_or(0, Usage::member_id);
     let others = Usage::of_others(client, known_id, MEMBER_TIMEOUT).await;
     let members = asked.into_iter().chain(others.into_iter().flatten());
