@@ -46,6 +46,14 @@ pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 /// newest first and separated by spaces. Term 0 is unknown.
 pub const FOLLOWED_KEY: &str = "quoin-followed";
 
+/// The metadata key under which a reply to `Ancestry.Check` tells from which timelines a cluster was
+/// restored or recovered. Each has the form of [`FOLLOWED_KEY`], and commas separate them.
+pub const SOURCES_KEY: &str = "quoin-sources";
+
+/// The metadata key under which a reply to `Maintenance.Status` repeats the member's metrics of its
+/// quota and volumes, as `name=value` separated by spaces. Its port may serve no `/metrics`.
+pub const SPACE_KEY: &str = "quoin-space";
+
 /// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with
 /// its source. Its value is `standby` or `promoted`.
 pub const UNCOMPARED_KEY: &str = "quoin-uncompared";

@@ -10,4 +10,5 @@ mod ownership;
 mod past;
 mod restore;
 mod standby;
+mod strangers;
 mod undated;

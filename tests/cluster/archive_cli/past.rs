@@ -2,12 +2,10 @@
 
 use std::fs;
 
-use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{moving, wait};
+use quoin_tests::{cluster::Options, wait};
 use serde_json::{Value, json};
 
-use super::{clock::marked_time, fixture::Site, ownership::BUMP};
-use crate::client_tls::{command, finish};
+use super::fixture::Site;
 
 fn revisions(history: &Value) -> Vec<i64> {
     let versions = history["versions"].as_array().unwrap().iter();
@@ -150,103 +148,4 @@ async fn every_verb_warns_of_a_distrusted_timeline() {
     ] {
         site.says(line, 0, "quarantined as corrupt");
     }
-}
-
-#[tokio::test]
-async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
-    let (own, stranger) = tokio::join!(Site::start(Options::new(1)), Site::start(Options::new(1)));
-    own.write(&["put /a own"]).await;
-    stranger.write(&["put /a strange"]).await;
-    let archive = stranger.path("archive");
-    let line = format!("revert /a --to=2 --archive={}", archive.display());
-    let (_, errors) = own.run(&format!("{line} --yes"), 1);
-    assert!(
-        errors.contains("nothing shows that it descends"),
-        "{errors}"
-    );
-    let advice = errors.split_whitespace().last().unwrap();
-    own.run(&format!("{line} {advice} --yes"), 0);
-    own.says("get /a", 0, "strange");
-}
-
-#[tokio::test]
-async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
-    let earlier = Site::start(Options::new(1)).await;
-    earlier.write(&["put /a 2", "put /a 3", "put /a 4"]).await;
-    let own = Cluster::start(Options::new(1)).await.unwrap();
-    let url = own.url(0);
-    earlier.run_at(&url, "put /a own", 0);
-    let diff = |revision: i64, status: i32| {
-        let line = format!("diff /a --from={revision} --archive=archive");
-        earlier.run_at(&url, &line, status).1
-    };
-    assert!(diff(4, 0).contains("of another cluster"));
-    // The cluster has a revision 2 of its own.
-    assert!(diff(2, 1).contains("nothing shows that it descends"));
-    // A cluster that still writes is no predecessor, whatever the age of the revision.
-    let refused = wait::until_true("a refusal", wait::DEADLINE, || {
-        earlier.run("put /b 1", 0);
-        let archive = earlier.path("archive");
-        let line = format!(
-            "--endpoints={url} diff /a --from=4 --archive={}",
-            archive.display()
-        );
-        finish(&mut command(&line), "")
-            .2
-            .contains("nothing shows that it descends")
-    });
-    refused.await.unwrap();
-}
-
-#[tokio::test]
-async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
-    let mut own = Site::start(Options::new(1)).await;
-    own.write(&["put /a shared"]).await;
-    own.cluster.terminate(0).await.unwrap();
-    let mut clone = Site::prepare(Options::new(1));
-    let [from, to] = [&own, &clone].map(|it| it.cluster.member(0).unwrap().data.clone());
-    let mut copy = std::process::Command::new("cp");
-    assert!(copy.arg("-aT").args([from, to]).status().unwrap().success());
-    for (site, line) in [(&mut own, "put /a own"), (&mut clone, "put /a clone")] {
-        site.cluster.start_all().unwrap();
-        site.cluster.wait_ready().await.unwrap();
-        site.write(&[line]).await;
-    }
-    let archive = clone.path("archive");
-    let line = format!("revert /a --to=3 --yes --archive={}", archive.display());
-    own.says(&line, 1, "nothing shows that it descends");
-    // Nor that of the original's standby, although the clone has its source's id and timeline.
-    let urls = own.cluster.urls();
-    let standby = moving::start_follower(Options::new(1), &urls)
-        .await
-        .unwrap();
-    own.run_at(&standby.url(0), "move cut --yes --force --max-pause=20s", 0);
-    let (_, errors) = own.run_at(&standby.url(0), &line, 1);
-    assert!(
-        errors.contains("nothing shows that it descends"),
-        "{errors}"
-    );
-    own.run_at(&standby.url(0), "diff /a --from=3 --archive=archive", 0);
-}
-
-#[tokio::test]
-async fn a_restored_copy_takes_only_the_states_from_before_it_began() {
-    let site = Site::start(Options::new(1)).await;
-    site.write(&["put /a shared"]).await;
-    let mut copy = Cluster::prepare(Options::new(1)).unwrap();
-    let member = copy.founding_flags(0).unwrap().join(" ");
-    site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
-    copy.start_all().unwrap();
-    copy.wait_ready().await.unwrap();
-    let url = copy.url(0);
-    site.run_at(&url, "put /a copy", 0);
-    marked_time(&copy).await;
-    site.write(&["put /a later"]).await;
-    let (diff, _) = site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
-    assert!(diff.contains("- shared"), "{diff}");
-    let (_, errors) = site.run_at(&url, "revert /a --to=3 --archive=archive --yes", 1);
-    assert!(
-        errors.contains("nothing shows that it descends"),
-        "{errors}"
-    );
 }

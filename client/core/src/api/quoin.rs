@@ -62,11 +62,19 @@ impl Client {
     #[doc(hidden)]
     pub async fn followed(&self) -> Result<Option<(String, Vec<HistoryPoint>)>, Error> {
         let (_, text) = self.check_with(None, quoin_proto::FOLLOWED_KEY).await?;
-        Ok(text.and_then(|text| {
-            let (timeline, points) = text.split_once(' ')?;
-            let points = points.split(' ').map(quoin_proto::parse_point);
-            Some((timeline.to_owned(), points.collect::<Option<_>>()?))
-        }))
+        Ok(text.as_deref().and_then(parse_source))
+    }
+
+    /// The timelines from which the cluster was restored or recovered, with points of their
+    /// histories. Those that were recorded before 0.12.16 are left out.
+    ///
+    /// # Errors
+    /// As [`Self::check_ancestry`].
+    #[doc(hidden)]
+    pub async fn restored_from(&self) -> Result<Vec<(String, Vec<HistoryPoint>)>, Error> {
+        let (_, text) = self.check_with(None, quoin_proto::SOURCES_KEY).await?;
+        let sources = text.iter().flat_map(|it| it.split(','));
+        Ok(sources.filter_map(parse_source).collect())
     }
 
     /// The relation of `point`, and the reply's metadata under `key`.
@@ -143,4 +151,10 @@ impl Client {
         )
         .await
     }
+}
+
+fn parse_source(text: &str) -> Option<(String, Vec<HistoryPoint>)> {
+    let (timeline, points) = text.split_once(' ')?;
+    let points = points.split(' ').map(quoin_proto::parse_point);
+    Some((timeline.to_owned(), points.collect::<Option<_>>()?))
 }

@@ -58,6 +58,8 @@ pub struct Catalog {
     pub(super) link: Link,
     /// The timeline whose past is read has this one's history up to here, by recorded parents.
     pub(super) inherited: Option<Position>,
+    /// The epochs of the history that wrote the objects; empty if it had none.
+    pub(super) lineage: Lineage,
     /// `Owner::disputed` names it.
     pub(super) is_doubted: bool,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
@@ -164,6 +166,7 @@ impl Catalog {
             follower: None,
             link: Link::Continued,
             inherited: None,
+            lineage: Lineage::default(),
             is_doubted: false,
             forked_after: None,
             unreadable: None,
@@ -189,18 +192,19 @@ impl Catalog {
             };
             catalog.parent = Some(source.parent);
         }
-        let (lineage, count) = (catalog.lineage()?, catalog.objects().count());
+        let (lineage, count) = (catalog.read_lineage()?, catalog.objects().count());
         // A leader checked the objects of epochs that the list has dropped, and continued them.
         catalog.retain(|object| {
             let ancestry = object.point().map(|it| lineage.ancestry(Position::MAX, it));
             !matches!(ancestry, Some(Ancestry::Ahead | Ancestry::Forked { .. }))
         });
         catalog.foreign_count = count - catalog.objects().count();
+        catalog.lineage = lineage;
         Ok(catalog)
     }
 
     /// The history of the head's writer, or of the last later leader that continues it.
-    fn lineage(&self) -> Result<Lineage, Error> {
+    fn read_lineage(&self) -> Result<Lineage, Error> {
         let end = self.head.as_ref().and_then(Head::point);
         let epochs = self.objects().filter_map(|object| object.epoch);
         let later = epochs.filter(|it| end.is_none_or(|end| it.term > end.epoch.term));

@@ -5,9 +5,7 @@
 
 use quoin_archive::Parent;
 use quoin_failpoint::planted;
-use quoin_proto::quoinapipb::HistoryPoint;
 use quoin_store::mvcc::change_set::Position;
-use quoin_store::mvcc::lineage::{Ancestry, EpochId, Point};
 
 use super::REVISION_BUMP;
 use super::{catalog::Catalog, role::Role};
@@ -92,45 +90,6 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         catalog.sequel = view.sequel;
         catalog.follower = view.follower;
     }
-}
-
-/// Whether a standby that has copied the timeline `followed` up to `copied` has had `revision` of
-/// `catalog`. A cluster id would not tell, because equal flags give equal ids.
-#[doc(hidden)]
-pub fn has_copied(
-    (followed, copied): (&str, &[HistoryPoint]),
-    (catalog, revision): (&Catalog, i64),
-    all: &[Catalog],
-) -> bool {
-    let Some(tip) = all.iter().find(|it| it.id() == followed) else {
-        return false;
-    };
-    let Some(mut last) = copied.first().map(|it| it.revision) else {
-        return false;
-    };
-    // A clone goes on in its original's timeline, but under other epochs.
-    let ancestry = |copied: &HistoryPoint| {
-        let (term, nonce) = (copied.term, copied.nonce);
-        let (epoch, position) = (EpochId { term, nonce }, Position::of_revision(revision));
-        let lineage = tip.head.as_ref().and_then(|it| it.lineage.as_ref());
-        lineage.map_or(Ancestry::Unknown, |it| {
-            it.ancestry(tip.end(), Point { epoch, position })
-        })
-    };
-    let is_proof =
-        |it: &HistoryPoint| revision <= it.revision && ancestry(it) == Ancestry::Ancestor;
-    // Only a finalized cluster has epochs.
-    if !copied.iter().any(is_proof) && copied.first().map(ancestry) != Some(Ancestry::Unknown) {
-        return false;
-    }
-    for timeline in ancestors(tip, all) {
-        if timeline.id() == catalog.id() {
-            return revision <= last;
-        }
-        let parent = (timeline.parent.as_ref()).filter(|_| !timeline.is_parent_presumed());
-        last = last.min(parent.map_or(0, |it| it.revision));
-    }
-    false
 }
 
 fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {

@@ -39,6 +39,7 @@ pub struct Past<'a> {
     pub bypassed: Vec<Fault>,
     reader: &'a Reader,
     route: Route,
+    provenance: Provenance,
     base: EtcdFile,
     base_compact_revision: Option<i64>,
     /// For the downloads of segments.
@@ -59,7 +60,7 @@ impl<'a> Past<'a> {
         let (mut usable, mut damaged) = (catalog.clone(), Vec::new());
         let (faults, reachable) = loop {
             let route = Route::plan(catalog, &usable, reader, target);
-            match route.and_then(|route| Self::follow(route, reader, told)) {
+            match route.and_then(|route| Self::follow(catalog, route, reader, told)) {
                 Ok(past) if past.route.shortfall.is_none() => {
                     return Ok(Self {
                         bypassed: damaged,
@@ -124,13 +125,10 @@ impl<'a> Past<'a> {
                 .copied()
                 .map_err(|_| ImportError::Receiver.into())
         };
-        let provenance = Provenance {
-            timeline: self.reader.timeline.id().to_owned(),
-            position: self.route.end,
-            ..Provenance::default()
-        };
         let source = Provenance::of_file(&self.base).map_err(ExportError::from)?;
-        let provenance = source.iter().fold(provenance, Provenance::after);
+        let provenance = source
+            .iter()
+            .fold(self.provenance.clone(), Provenance::after);
         let saved = self.image.save(&provenance, &kept_records, out);
         passes.into_inner().2?;
         Ok(saved?)
@@ -187,7 +185,17 @@ impl<'a> Past<'a> {
         })
     }
 
-    fn follow(route: Route, reader: &'a Reader, told: Told<'_>) -> Result<Self, ArchiveError> {
+    fn follow(
+        catalog: &Catalog,
+        route: Route,
+        reader: &'a Reader,
+        told: Told<'_>,
+    ) -> Result<Self, ArchiveError> {
+        let provenance = Provenance {
+            timeline: reader.timeline.id().to_owned(),
+            position: route.end,
+            ..Provenance::default()
+        };
         let (base, image) = reader.base(&route.base, told)?;
         let base_compact_revision = image.compact_revision;
         let mut rows = Rows::new(image, route.base.to, route.end);
@@ -214,6 +222,7 @@ impl<'a> Past<'a> {
             bypassed: Vec::new(),
             reader,
             route,
+            provenance: provenance.with_epochs(&catalog.lineage, catalog.end()),
             base,
             base_compact_revision,
             room_bytes,

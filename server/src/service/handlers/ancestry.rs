@@ -49,11 +49,11 @@ impl ancestry_server::Ancestry for AncestryService {
             timeline,
         });
         // Metadata, because programs that build the message would break on a new field.
-        if let Some(Point { epoch, position }) = view.point()
-            && let Ok(text) =
-                format!("{}.{}.{}", epoch.term, epoch.nonce, position.revision).parse()
-        {
+        if let Some(Ok(text)) = view.point().map(|it| point_text(it).parse()) {
             reply.metadata_mut().insert(quoin_proto::POINT_KEY, text);
+        }
+        if let Some(Ok(text)) = source.map(|it| sources_text(&it).parse()) {
+            reply.metadata_mut().insert(quoin_proto::SOURCES_KEY, text);
         }
         let mark = context.moving.mark();
         let is_standby = mark.follows() && !mark.is_of_etcd();
@@ -73,6 +73,21 @@ impl ancestry_server::Ancestry for AncestryService {
         }
         Ok(reply)
     }
+}
+
+fn point_text(Point { epoch, position }: Point) -> String {
+    format!("{}.{}.{}", epoch.term, epoch.nonce, position.revision)
+}
+
+fn sources_text(source: &Provenance) -> String {
+    let texts = source.line().map(|source| {
+        let points = source.epochs.iter().filter_map(|it| {
+            let (epoch, position) = (it.id, it.end?);
+            Some(point_text(Point { epoch, position }))
+        });
+        format!("{} {}", source.timeline, Vec::from_iter(points).join(" "))
+    });
+    Vec::from_iter(texts).join(",").trim_end().to_owned()
 }
 
 fn point(sent: HistoryPoint) -> Point {

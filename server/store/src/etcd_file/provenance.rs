@@ -1,7 +1,8 @@
 //! The timeline of the archive that a state or a snapshot file was taken from.
 //!
 //! A cluster that is restored or recovered keeps that timeline as its source, and its leaders
-//! record it in the archive. Readers can then tell the cluster's past from a drill's.
+//! record it in the archive. Readers can then tell the cluster's past from a drill's. A clone
+//! that writes to another archive keeps the timeline's id there, so only the epochs tell it apart.
 
 use prost::Message;
 
@@ -11,11 +12,14 @@ use super::{EtcdFile, ImportError};
 use crate::backend::{self, ARCHIVE_ROW, SOURCE_ROW, Staging, Table};
 use crate::bbolt::{Builder, WriteError};
 use crate::mvcc::change_set::Position;
+use crate::mvcc::lineage::{self, Epoch, Lineage};
 
 /// The timelines that a provenance names before its own.
 const EARLIER_MAX: usize = 8;
-/// A timeline's id has 29 bytes, and a position at most 24.
+/// Readers ignore a longer row. A timeline's id has 29 bytes, and a position at most 24.
 const BYTES_MAX: usize = 1024;
+/// The epochs that are kept from the end of a history, and from where its timeline ends.
+const EPOCHS_COUNT: usize = 4;
 
 /// A state has the history of `timeline` at least up to `position`. Those two fields have the
 /// numbers of the archive's mark, so a mark decodes as the provenance of its state.
@@ -33,6 +37,10 @@ pub struct Provenance {
     /// The timelines that `timeline`'s cluster was made from, nearest first. Their lists are empty.
     #[prost(message, repeated, tag = "101")]
     pub earlier: Vec<Self>,
+    /// Some epochs of the history that wrote `timeline`, newest first. The first ends where that
+    /// history stood when the state was taken. Empty before 0.12.16, and without epochs.
+    #[prost(message, repeated, tag = "102")]
+    pub epochs: Vec<Epoch>,
 }
 
 impl Provenance {
@@ -40,7 +48,8 @@ impl Provenance {
     pub fn of_state(view: &backend::ReadTransaction) -> Option<Self> {
         let own = view
             .row(Table::Meta, ARCHIVE_ROW)
-            .and_then(|it| Self::of_row(&it));
+            .and_then(|it| Self::of_row(&it))
+            .map(|it| it.with_epochs(&Lineage::read(view), lineage::reached(view)));
         match (own, Self::source_of(view)) {
             // A recovery has copied the mark of its source.
             (Some(own), Some(source)) if own.timeline != source.timeline => {
@@ -59,6 +68,34 @@ impl Provenance {
             ..it.clone()
         });
         self.earlier = flat.collect();
+        while self.encoded_len() > BYTES_MAX {
+            let longest = (self.earlier.iter_mut()).max_by_key(|it| it.epochs.len());
+            if longest.and_then(|it| it.epochs.pop()).is_none() {
+                break;
+            }
+        }
+        self
+    }
+
+    /// This timeline, as written by a history that has `lineage` and stands at `reached`.
+    #[must_use]
+    pub fn with_epochs(mut self, lineage: &Lineage, reached: Position) -> Self {
+        let all = lineage.epochs();
+        // The cluster may have held many elections since it last uploaded.
+        let shared = all.partition_point(|it| it.end.is_some_and(|end| end < self.position));
+        let is_kept = |at: &usize| {
+            let is_before =
+                |last: usize| (last.saturating_sub(EPOCHS_COUNT - 1)..=last).contains(at);
+            is_before(shared) || is_before(all.len() - 1)
+        };
+        let kept = (0..all.len()).rev().filter(is_kept).map(|at| Epoch {
+            // Readers compare only revisions, and the row must stay short.
+            end: Some(Position::of_revision(
+                all[at].end.unwrap_or(reached).revision,
+            )),
+            ..all[at]
+        });
+        self.epochs = kept.collect();
         self
     }
 
@@ -100,5 +137,50 @@ impl Provenance {
     /// A row that does not decode proves no descent, and the data is whole without it.
     fn of_row(row: &[u8]) -> Option<Self> {
         Self::decode(row).ok().filter(|it| !it.timeline.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mvcc::lineage::EpochId;
+
+    const LARGE: i64 = 1 << 50;
+
+    /// Each term makes ten revisions, and the timeline ends within the term `archived`.
+    fn provenance(name: usize, archived: i64) -> Provenance {
+        let at = |term: i64| Position {
+            revision: LARGE + 10 * term,
+            index: u64::MAX,
+        };
+        let mut lineage = Lineage::default();
+        for term in 1..=20 {
+            lineage.end(at(term - 1));
+            let (term, nonce) = (term as u64, u64::MAX);
+            lineage.begin(EpochId { term, nonce });
+        }
+        let provenance = Provenance {
+            timeline: format!("{name:029}"),
+            position: at(archived),
+            is_complete: true,
+            ..Provenance::default()
+        };
+        provenance.with_epochs(&lineage, at(20))
+    }
+
+    #[test]
+    fn the_newest_epochs_are_kept_and_those_at_the_end_of_the_timeline() {
+        let terms = |it: Provenance| Vec::from_iter(it.epochs.iter().map(|it| it.id.term));
+        assert_eq!(terms(provenance(0, 20)), [20, 19, 18, 17]);
+        assert_eq!(terms(provenance(0, 6)), [20, 19, 18, 17, 6, 5, 4, 3]);
+    }
+
+    #[test]
+    fn a_row_stays_readable_and_keeps_an_epoch_of_each_timeline_after_many_restores() {
+        let restore = |source, name| provenance(name, 6).after(&source);
+        let last = (1..20).fold(provenance(0, 6), restore);
+        assert!(last.encoded_len() <= BYTES_MAX);
+        assert_eq!(last.earlier.len(), EARLIER_MAX);
+        assert!(last.line().all(|it| it.epochs[0].id.term == 20));
     }
 }

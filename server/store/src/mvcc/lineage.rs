@@ -11,6 +11,7 @@
 //! - `duties/archive/fork` begins a timeline, and `offline/archive/catalog` leaves the objects out.
 //! - `raft/history`, through `bootstrap/witness`, stops a forked member as a peer connects.
 //! - `service/handlers/ancestry` tells a client that the cluster does not continue its copy.
+//! - `offline/archive/inheritance` tells a restored cluster's or a standby's past from a clone's.
 //! - `offline/redundancy` keeps the data that a removed member has set aside.
 //! - `offline/fork` keeps a recovery from mixing directories.
 
@@ -146,6 +147,11 @@ impl Lineage {
         self.epochs
             .first()
             .is_some_and(|first| first.id.term < term)
+    }
+
+    /// Oldest first.
+    pub fn epochs(&self) -> &[Epoch] {
+        &self.epochs
     }
 
     /// The newest epoch.

@@ -1,9 +1,9 @@
 //! Finds the place of the connected cluster among an archive's timelines.
 
 use quoin_client::proto::etcdserverpb::ResponseHeader;
-use quoin_client::proto::quoinapipb::{AncestryRequest, HistoryPoint, Relation};
-use quoin_client::{Client, Error};
-use quoin_offline::archive::{Catalog, Position, Role, view_from};
+use quoin_client::proto::quoinapipb::{AncestryRequest, HistoryPoint, Relation, RevisionAtRequest};
+use quoin_client::{Client, Error, ServerErrorKind};
+use quoin_offline::archive::{Catalog, Position, Role, Target, view_from};
 use tonic::Code;
 
 /// How the cluster relates to an archive.
@@ -17,7 +17,7 @@ pub(crate) enum Place {
     Forked(String),
     /// It names none of them, but one in another archive.
     Elsewhere,
-    /// It has no timeline, and names none of them as its source.
+    /// It has neither a timeline nor a source.
     Unknown,
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn locate(
     };
     let find = |id: &String| catalogs.iter().find(|it| it.id() == id);
     let Some(tip) = [&own].into_iter().chain(&sources).find_map(find) else {
-        return Ok(match own.is_empty() {
+        return Ok(match own.is_empty() && sources.is_empty() {
             true => Place::Unknown,
             false => Place::Elsewhere,
         });
@@ -100,4 +100,21 @@ fn guess(all: &[Catalog], cluster: &ResponseHeader, named: Option<&str>) -> Opti
     }
     let newest = newest.filter(|it| it.end().revision <= cluster.revision);
     newest.map(|it| it.id().to_owned())
+}
+
+/// `None` for a time without a mark, as at an etcd, and for a target that only an archive has.
+pub(super) async fn revision_in_cluster(
+    client: &Client,
+    target: Target,
+) -> Result<Option<i64>, Error> {
+    match target {
+        Target::Revision(revision) => Ok(Some(revision)),
+        Target::Time(time) => match client.revision_at(RevisionAtRequest { time }).await {
+            Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => Ok(None),
+            // A time that a member's slow clock calls the future may well have a mark.
+            Err(error) if error.server_kind() == Some(ServerErrorKind::NoTimeMark) => Ok(None),
+            found => Ok(Some(found?.revision)),
+        },
+        Target::Latest | Target::Position(_) => Ok(None),
+    }
 }

@@ -1,6 +1,7 @@
 //! An archive as the source of a command.
 
 mod connected;
+mod descent;
 mod past;
 pub(crate) mod point;
 pub(crate) mod source;

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use quoin_client::proto::quoinapipb::{Relation, RevisionAtRequest};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
-    ArchiveError, Catalog, Position, Role, Target, Versions, choose, has_copied, is_own_time,
+    ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
 };
 use tonic::Code;
 
-use super::connected::{Place, locate, relation_of};
+use super::connected::{Place, locate, revision_in_cluster};
+use super::descent::Descent;
 use super::point::{Point, describe_end, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
@@ -131,74 +131,20 @@ impl ArchivedPast {
         {
             return Err(error.into());
         }
-        self.check_not_beside(client, catalog, target, &point)
-            .await?;
+        if self.source.timeline.is_none() {
+            let descent = Descent {
+                client,
+                place: &self.place,
+                catalogs: &self.catalogs,
+                revision: self.cluster.revision,
+            };
+            descent.check(catalog, target, &point).await?;
+        }
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain("That timeline is of another cluster, or from before a restore.");
         }
         Ok(State::Saved(pairs, point.position.revision))
-    }
-
-    /// Refuses the state of a stranger, such as a drill or a clone. A cluster that is empty, or has
-    /// no archive and began after that one's end, may be reading that of its lost predecessor.
-    async fn check_not_beside(
-        &self,
-        client: &Client,
-        catalog: &Catalog,
-        target: Target,
-        point: &Point,
-    ) -> Result<(), Failure> {
-        // Revision 1 is that of an empty store.
-        let has_data = self.cluster.revision > 1;
-        let is_suspect = match (&self.place, target) {
-            _ if self.source.timeline.is_some() => false,
-            (Place::Writes(_), _) => false,
-            // A restore drops all marks, so a copy with one ran beside its original by then.
-            // The epochs clear a forced or recovered cluster, which keeps its marks.
-            (Place::Descends, _) => {
-                (revision_in_cluster(client, Target::Time(point.time)).await?).is_some()
-            }
-            (Place::Forked(id), _) => id == catalog.id(),
-            (Place::Elsewhere, _) => has_data,
-            // The cluster has a revision of that number itself.
-            (Place::Unknown, Target::Revision(it)) if has_data && it <= self.cluster.revision => {
-                true
-            }
-            (Place::Unknown, _) => {
-                let asked = match target {
-                    Target::Time(time) => time,
-                    _ => point.time,
-                };
-                // A predecessor's last upload precedes this cluster's first write.
-                let last = catalog.dated().map(|it| it.time).fold(asked, i64::max);
-                revision_in_cluster(client, Target::Time(last)).await? > Some(1)
-            }
-        };
-        if !is_suspect {
-            return Ok(());
-        }
-        // A standby has its source's revisions, but its own epochs and timeline.
-        let followed = match client.followed().await {
-            Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => None,
-            reply => reply?,
-        };
-        let state = (catalog, point.position.revision);
-        let is_of_source =
-            followed.is_some_and(|(id, copied)| has_copied((&id, &copied), state, &self.catalogs));
-        if is_of_source
-            || relation_of(client, catalog, Some(point.position)).await? == Relation::Ancestor
-        {
-            return Ok(());
-        }
-        let text = "this cluster has a history of its own, and nothing shows that it descends from \
-                    that state of the archive";
-        let mut failure = Failure::new(STATUS_ERROR, text);
-        failure.diagnosis = format!(
-            "Next: check the URL in --archive. If that state is the one you mean, add --timeline={}",
-            catalog.id()
-        );
-        Err(failure)
     }
 
     /// Replaces the advice to take the end of another timeline, which a restore may have discarded.
@@ -426,18 +372,4 @@ async fn with_own_revision(client: &Client, target: Target, mut failure: Failure
             .to_owned();
     }
     failure
-}
-
-/// `None` for a time without a mark, as at an etcd, and for a target that only an archive has.
-async fn revision_in_cluster(client: &Client, target: Target) -> Result<Option<i64>, Error> {
-    match target {
-        Target::Revision(revision) => Ok(Some(revision)),
-        Target::Time(time) => match client.revision_at(RevisionAtRequest { time }).await {
-            Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => Ok(None),
-            // A time that a member's slow clock calls the future may well have a mark.
-            Err(error) if error.server_kind() == Some(ServerErrorKind::NoTimeMark) => Ok(None),
-            found => Ok(Some(found?.revision)),
-        },
-        Target::Latest | Target::Position(_) => Ok(None),
-    }
 }

@@ -1,0 +1,179 @@
+//! The archives of other clusters, which diff and revert take only by name.
+
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{moving, wait};
+
+use super::{clock::marked_time, fixture::Site, ownership::BUMP};
+use crate::client_tls::{command, finish};
+
+const REFUSAL: &str = "nothing shows that it descends";
+
+/// A cluster with its own archive, on a copy of the volume of `original`.
+async fn clone_of(original: &mut Site) -> Site {
+    original.cluster.terminate(0).await.unwrap();
+    let mut clone = Site::prepare(Options::new(1));
+    let [from, to] = [&*original, &clone].map(|it| it.cluster.member(0).unwrap().data.clone());
+    let mut copy = std::process::Command::new("cp");
+    assert!(copy.arg("-aT").args([from, to]).status().unwrap().success());
+    for site in [original, &mut clone] {
+        site.cluster.start_all().unwrap();
+        site.cluster.wait_ready().await.unwrap();
+    }
+    clone
+}
+
+/// A cluster without an archive, from a backup or an archive in the folder of `site`.
+async fn restored(site: &Site, source: &str) -> Cluster {
+    let mut copy = Cluster::prepare(Options::new(1)).unwrap();
+    let member = copy.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore {source} {member} {BUMP}"), 0);
+    copy.start_all().unwrap();
+    copy.wait_ready().await.unwrap();
+    copy
+}
+
+#[tokio::test]
+async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
+    let (own, stranger) = tokio::join!(Site::start(Options::new(1)), Site::start(Options::new(1)));
+    own.write(&["put /a own"]).await;
+    stranger.write(&["put /a strange"]).await;
+    let archive = stranger.path("archive");
+    let line = format!("revert /a --to=2 --archive={}", archive.display());
+    let (_, errors) = own.run(&format!("{line} --yes"), 1);
+    assert!(errors.contains(REFUSAL), "{errors}");
+    let advice = errors.split_whitespace().last().unwrap();
+    own.run(&format!("{line} {advice} --yes"), 0);
+    own.says("get /a", 0, "strange");
+}
+
+#[tokio::test]
+async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
+    let earlier = Site::start(Options::new(1)).await;
+    earlier.write(&["put /a 2", "put /a 3", "put /a 4"]).await;
+    let own = Cluster::start(Options::new(1)).await.unwrap();
+    let url = own.url(0);
+    earlier.run_at(&url, "put /a own", 0);
+    let diff = |revision: i64, status: i32| {
+        let line = format!("diff /a --from={revision} --archive=archive");
+        earlier.run_at(&url, &line, status).1
+    };
+    assert!(diff(4, 0).contains("of another cluster"));
+    // The cluster has a revision 2 of its own.
+    assert!(diff(2, 1).contains(REFUSAL));
+    // A cluster that still writes is no predecessor, whatever the age of the revision.
+    let refused = wait::until_true("a refusal", wait::DEADLINE, || {
+        earlier.run("put /b 1", 0);
+        let archive = earlier.path("archive");
+        let line = format!(
+            "--endpoints={url} diff /a --from=4 --archive={}",
+            archive.display()
+        );
+        finish(&mut command(&line), "").2.contains(REFUSAL)
+    });
+    refused.await.unwrap();
+}
+
+#[tokio::test]
+async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
+    let mut own = Site::start(Options::new(1)).await;
+    own.write(&["put /a shared"]).await;
+    let clone = clone_of(&mut own).await;
+    own.write(&["put /a own"]).await;
+    clone.write(&["put /a clone"]).await;
+    let archive = clone.path("archive");
+    let line = format!("revert /a --to=3 --yes --archive={}", archive.display());
+    own.says(&line, 1, REFUSAL);
+    // Nor that of the original's standby, although the clone has its source's id and timeline.
+    let urls = own.cluster.urls();
+    let standby = moving::start_follower(Options::new(1), &urls)
+        .await
+        .unwrap();
+    own.run_at(&standby.url(0), "move cut --yes --force --max-pause=20s", 0);
+    let (_, errors) = own.run_at(&standby.url(0), &line, 1);
+    assert!(errors.contains(REFUSAL), "{errors}");
+    own.run_at(&standby.url(0), "diff /a --from=3 --archive=archive", 0);
+}
+
+#[tokio::test]
+async fn a_restored_copy_takes_only_the_states_from_before_it_began() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put /a shared"]).await;
+    let copy = restored(&site, "archive").await;
+    let url = copy.url(0);
+    site.run_at(&url, "put /a copy", 0);
+    marked_time(&copy).await;
+    site.write(&["put /a later"]).await;
+    let (diff, _) = site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
+    assert!(diff.contains("- shared"), "{diff}");
+    let (_, errors) = site.run_at(&url, "revert /a --to=3 --archive=archive --yes", 1);
+    assert!(errors.contains(REFUSAL), "{errors}");
+}
+
+#[tokio::test]
+async fn a_restored_cluster_tells_its_source_from_a_clone_of_that() {
+    let mut own = Site::start(Options::new(1)).await;
+    own.write(&["put /a shared"]).await;
+    let clone = clone_of(&mut own).await;
+    clone.write(&["put /a clone", "put /a longer"]).await;
+    own.write(&["put /a own"]).await;
+    own.run("snapshot save own.db", 0);
+    own.write(&["put /a discarded"]).await;
+    let drill = format!("--archive={}", clone.path("archive").display());
+    for source in ["own.db", "archive --to=3"] {
+        let cluster = restored(&own, source).await;
+        let diff =
+            |line: &str, status| own.run_at(&cluster.url(0), &format!("diff /a {line}"), status);
+        for point in ["3", "4", "latest"] {
+            let (_, errors) = diff(&format!("--from={point} {drill}"), 1);
+            assert!(errors.contains(REFUSAL), "{source} {point}: {errors}");
+        }
+        assert!(diff("--from=2 --archive=archive", 0).0.contains("- shared"));
+        assert!(
+            diff("--from=4 --archive=archive", 0)
+                .0
+                .contains("- discarded")
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_idle_clone_does_not_answer_for_a_time_at_which_its_original_had_gone_on() {
+    let mut own = Site::start(Options::new(1)).await;
+    own.write(&["put /a shared"]).await;
+    let clone = clone_of(&mut own).await;
+    clone.wait_archived().await;
+    wait::until_true("a base", wait::DEADLINE, || !clone.objects("db").is_empty())
+        .await
+        .unwrap();
+    own.write(&["put /a own"]).await;
+    let time = marked_time(&own.cluster).await;
+    // A later write makes the clone's archive cover that time.
+    clone.write(&["put /b clone"]).await;
+    let standby = moving::start_follower(Options::new(1), &own.cluster.urls())
+        .await
+        .unwrap();
+    own.run_at(&standby.url(0), "move cut --yes --force --max-pause=20s", 0);
+    let drill = format!("--archive={}", clone.path("archive").display());
+    let copy = restored(&own, "archive").await;
+    for cluster in [&standby, &copy] {
+        let url = cluster.url(0);
+        let (_, errors) = own.run_at(&url, &format!("revert /a --yes --to={time} {drill}"), 1);
+        assert!(errors.contains(REFUSAL), "{errors}");
+    }
+    // By its number, the revision is the same in both histories.
+    own.run_at(&copy.url(0), &format!("diff /a --from=2 {drill}"), 0);
+}
+
+#[tokio::test]
+async fn a_restored_cluster_does_not_take_a_dead_stranger_for_its_predecessor() {
+    let (own, stranger) = tokio::join!(Site::start(Options::new(1)), Site::start(Options::new(1)));
+    own.write(&["put /a own"]).await;
+    stranger.write(&["put /a strange"]).await;
+    let cluster = restored(&own, "archive").await;
+    let archive = stranger.path("archive");
+    let line = format!(
+        "revert /a --to=latest --yes --archive={}",
+        archive.display()
+    );
+    assert!(own.run_at(&cluster.url(0), &line, 1).1.contains(REFUSAL));
+}
