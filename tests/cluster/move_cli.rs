@@ -463,23 +463,6 @@ async fn a_watcher_of_the_client_crate_resumes_on_the_other_side_of_a_cut() {
 }
 
 #[tokio::test]
-async fn a_rehearsal_says_that_it_cannot_check_volumes_without_metrics() {
-    let source = Cluster::start(Options::new(1)).await.unwrap();
-    let port = quoin_tests::ports::free().unwrap();
-    let flag = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
-    let standby = moving::start_follower(Options::new(1).flags([flag]), &source.urls())
-        .await
-        .unwrap();
-    let line = format!("--endpoints={} move rehearse", standby.url(0));
-    let (_, _, errors) = finish(&mut command(&line), "");
-    assert_eq!(
-        errors.matches("volumes are unchecked").count(),
-        1,
-        "{errors}"
-    );
-}
-
-#[tokio::test]
 async fn a_follower_that_is_over_its_quota_stands_in_the_way_of_a_cutover() {
     let source = Cluster::start(Options::new(1)).await.unwrap();
     put_once(&source, 0, "k", &"v".repeat(100_000)).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusResponse};
 use quoin_client::{Client, Error};
 use tokio::time::timeout;
 
@@ -14,26 +14,39 @@ use crate::one_member::{self, Proof};
 #[derive(Debug)]
 pub(crate) struct Usage {
     pub(crate) status: StatusResponse,
+    /// Those of its quota and volumes; empty if it does not tell.
     pub(crate) metrics: Metrics,
 }
 
 impl Usage {
-    pub(crate) async fn ask(member: &Client) -> Result<Self, Error> {
-        let status = member.status(StatusRequest {}).await?;
-        let metrics = Metrics(member.metrics().await.unwrap_or_default());
-        let usage = Self { status, metrics };
-        if usage.metrics.0.is_empty() {
+    async fn ask(member: &Client) -> Result<Self, Error> {
+        let (status, space) = member.status_and_space().await?;
+        let metrics = match space {
+            Some(pairs) => Metrics(pairs.replace(' ', "\n").replace('=', " ")),
+            // Before 0.12.16 only the page has them, and a load balancer may show another member's.
+            None => Some(Metrics(member.metrics().await.unwrap_or_default()))
+                .filter(|it| it.member_id() == status.header.map(|it| it.member_id))
+                .unwrap_or_default(),
+        };
+        Ok(Self { status, metrics })
+    }
+
+    /// Asks the member behind `client` and then all others, and warns of what stays unchecked.
+    pub(crate) async fn of_all(client: &Client, limit: Duration) -> Result<Vec<Self>, Error> {
+        let mut usages = vec![Self::ask(client).await?];
+        usages.extend(Self::of_others(client, usages[0].member_id(), limit).await?);
+        for usage in usages.iter().filter(|it| it.metrics.0.is_empty()) {
             crate::complain(&format!(
                 "Member {:x} shows no /metrics at its client URLs, so its volumes are unchecked. \
                  `quoinctl status` checks them with --metrics-endpoints.",
                 usage.member_id()
             ));
         }
-        Ok(usage)
+        Ok(usages)
     }
 
     /// Asks all members but `known_id`, and warns of those that do not answer within `limit`.
-    pub(crate) async fn of_others(
+    async fn of_others(
         client: &Client,
         known_id: u64,
         limit: Duration,
@@ -65,14 +78,9 @@ impl Usage {
         self.status.header.unwrap_or_default().member_id
     }
 
-    /// With a load balancer, the metrics may not be this member's.
-    pub(crate) fn own_metrics(&self) -> Option<&Metrics> {
-        Some(&self.metrics).filter(|it| it.member_id() == Some(self.member_id()))
-    }
-
     /// `None` without a quota.
     pub(crate) fn quota_percent(&self) -> Option<i64> {
-        let used = (self.own_metrics()).and_then(|it| it.value("quoin_quota_used_bytes"));
+        let used = self.metrics.value("quoin_quota_used_bytes");
         let used_bytes = used.map_or(self.status.db_size_in_use, |it| it as i64);
         let quota_bytes = self.status.db_size_quota;
         (quota_bytes > 0).then(|| used_bytes.saturating_mul(100) / quota_bytes)

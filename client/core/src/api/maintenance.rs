@@ -48,6 +48,15 @@ impl Client {
         Ok((status, pending.is_some()))
     }
 
+    /// As [`Client::status`], and the value of [`quoin_proto::SPACE_KEY`]; `None` before 0.12.16.
+    ///
+    /// # Errors
+    /// As [`Client::status`].
+    #[doc(hidden)]
+    pub async fn status_and_space(&self) -> Result<(StatusResponse, Option<String>), Error> {
+        self.status_with(quoin_proto::SPACE_KEY).await
+    }
+
     /// The status, and the value of `key` in its metadata.
     async fn status_with(
         &self,

@@ -3,7 +3,7 @@
 
 use quoin_base::version;
 use quoin_proto::{
-    UPGRADE_PENDING_KEY, VERSION_KEY,
+    SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
     etcdserverpb::{
         AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo,
         DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
@@ -30,6 +30,14 @@ use crate::service::{
 /// Reported without a quota. etcd reports the negative value of its flag.
 const NO_QUOTA: i64 = -1;
 
+/// By these, `quoinctl` decides whether the member can take a cutover or a large revert.
+const SPACE_METRICS: [&str; 4] = [
+    "quoin_volume_available_bytes",
+    "quoin_quota_used_bytes",
+    "quoin_backend_step_seconds",
+    "quoin_space_compactions_total",
+];
+
 /// Care of this member.
 #[derive(Debug)]
 pub(crate) struct MaintenanceService {
@@ -40,6 +48,16 @@ impl MaintenanceService {
     /// The service over `context`.
     pub(crate) fn new(context: Context) -> Self {
         Self { context }
+    }
+
+    fn space(&self) -> String {
+        let sample = |name| {
+            Some(format!(
+                "{name}={}",
+                self.context.metrics.read_source(name)?
+            ))
+        };
+        Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample)).join(" ")
     }
 
     fn member_status(&self) -> StatusResponse {
@@ -114,6 +132,9 @@ impl Maintenance for MaintenanceService {
         let mut response = Response::new(self.member_status());
         let release = MetadataValue::from_static(version::QUOIN);
         response.metadata_mut().insert(VERSION_KEY, release);
+        if let Ok(space) = self.space().parse() {
+            response.metadata_mut().insert(SPACE_KEY, space);
+        }
         if !self.context.backend.read().is_finalized() {
             let pending = MetadataValue::from_static("true");
             response.metadata_mut().insert(UPGRADE_PENDING_KEY, pending);

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
 
-use crate::metrics::Metrics;
 use crate::usage::Usage;
 
 /// As in the leader's check of itself.
@@ -18,15 +17,8 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the cluster does not answer here, the verb says why.
 pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
-    let Ok(asked) = Usage::ask(client).await else {
-        return Vec::new();
-    };
-    // Of several endpoints, another one may have shown its metrics.
-    let asked = Some(asked).filter(|it| it.metrics.0.is_empty() || it.own_metrics().is_some());
-    let known_id = asked.as_ref().map_or(0, Usage::member_id);
-    let others = Usage::of_others(client, known_id, MEMBER_TIMEOUT).await;
-    let members = asked.into_iter().chain(others.into_iter().flatten());
-    Vec::from_iter(members.filter_map(|member| {
+    let members = Usage::of_all(client, MEMBER_TIMEOUT).await;
+    Vec::from_iter(members.into_iter().flatten().filter_map(|member| {
         Some(Finding {
             kind: Kind::Obstacle.into(),
             text: format!("member {:x} {}", member.member_id(), obstacle(&member)?),
@@ -35,11 +27,10 @@ pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
 }
 
 fn obstacle(member: &Usage) -> Option<String> {
-    let metrics = member.own_metrics();
-    if metrics.and_then(Metrics::has_room) == Some(false) {
+    if member.metrics.has_room() == Some(false) {
         return Some("has a volume with under 128 MiB, or no inodes, free; make room".to_owned());
     }
-    if metrics.is_some_and(Metrics::has_stalled_backend) {
+    if member.metrics.has_stalled_backend() {
         return Some("has a data volume that does not answer; see `quoinctl status`".to_owned());
     }
     let is_follower = member.status.leader != member.member_id();

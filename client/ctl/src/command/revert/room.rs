@@ -28,9 +28,8 @@ pub(super) async fn check(
     is_from_history: bool,
 ) -> Result<(), Failure> {
     let growth = Growth::of(requests, is_from_history);
-    let mut members = vec![Usage::ask(client).await?];
     // Each member has its own flags, and any of them can compact or raise the alarm for all.
-    members.extend(Usage::of_others(client, members[0].member_id(), MEMBER_TIMEOUT).await?);
+    let members = Usage::of_all(client, MEMBER_TIMEOUT).await?;
     match (members.iter()).find_map(|it| growth.shortage(&it.status, &it.metrics)) {
         Some(text) => Err(Failure::new(
             STATUS_ERROR,
@@ -66,9 +65,7 @@ impl Growth {
     /// Why it does not fit the member with this status and these metrics.
     fn shortage(self, status: &StatusResponse, metrics: &Metrics) -> Option<String> {
         let member_id = status.header.unwrap_or_default().member_id;
-        // With --listen-client-http-urls or a load balancer, the metrics may not be this member's.
-        let is_own = metrics.member_id() == Some(member_id);
-        let figure = |name| Some(metrics.value(name).filter(|it| is_own && !it.is_nan())? as i64);
+        let figure = |name| Some(metrics.value(name).filter(|it| !it.is_nan())? as i64);
         let free_bytes = figure("quoin_volume_available_bytes").unwrap_or(i64::MAX);
         let volume_bytes = self.file_bytes + self.bytes.min(LOG_BYTES_MAX);
         if volume_bytes >= free_bytes {
@@ -77,7 +74,8 @@ impl Growth {
                  {member_id:x} has {free_bytes} free; enlarge it, or revert a smaller prefix"
             ));
         }
-        let may_be_managed = !is_own || figure("quoin_space_compactions_total").is_some();
+        let may_be_managed =
+            metrics.0.is_empty() || figure("quoin_space_compactions_total").is_some();
         let (limit, limit_bytes) = match status.db_size_quota {
             ..=0 => return None,
             quota if may_be_managed && self.is_from_history => (
@@ -126,7 +124,7 @@ mod tests {
             (6000, "3000", "has 3000 free"),
         ] {
             let metrics = Metrics(format!(
-                "etcd_server_id{{server_id=\"0\"}} 1\nquoin_space_compactions_total 0\n\
+                "quoin_space_compactions_total 0\n\
                  quoin_quota_used_bytes {used}\nquoin_volume_available_bytes {free}"
             ));
             let found = growth.shortage(&status, &metrics).unwrap_or("fits".into());

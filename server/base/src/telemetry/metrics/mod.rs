@@ -122,6 +122,12 @@ impl Metrics {
             .push(Source::number(kind, name, help, labels, Box::new(read)));
     }
 
+    /// Reads the number that [`Self::add_source`] has exported as `name`.
+    #[doc(hidden)]
+    pub fn read_source(&self, name: &str) -> Option<f64> {
+        self.sources.lock().iter().find_map(|it| it.value_of(name))
+    }
+
     /// Exports a histogram that somebody else keeps.
     pub fn add_histogram_source(
         &self,

@@ -68,6 +68,14 @@ impl Source {
         }
     }
 
+    /// The reading, if this is the number `name`.
+    pub(super) fn value_of(&self, name: &str) -> Option<f64> {
+        match &self.read {
+            Read::Number(_, read) if self.name == name => Some(read()),
+            _ => None,
+        }
+    }
+
     /// Adds the reading to the family of its name, made if there is none.
     pub(super) fn collect_into(&self, families: &mut Vec<MetricFamily>) {
         let (kind, metric) = match &self.read {
