@@ -8,6 +8,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, moving, wait};
 use tonic::Code;
 
+use crate::client_tls::{command, finish};
 use crate::managed::{MANAGED, wait_archived};
 use crate::space::{LIMIT, put_value};
 use crate::support::{incompressible, put, revision, server_behind};
@@ -41,6 +42,20 @@ fn launch(options: Options) -> Option<Cluster> {
     Some(cluster)
 }
 
+async fn small_standby(primary: &Cluster, options: Options) -> Option<Cluster> {
+    let standby = launch(moving::following(options, &primary.urls()))?;
+    let following = moving::wait_phase(&standby, MovePhase::Following);
+    following.await.unwrap();
+    Some(standby)
+}
+
+/// The exit status, and all output.
+fn ctl(cluster: &Cluster, line: &str) -> (i32, String) {
+    let line = format!("--endpoints={} {line}", cluster.url(0));
+    let (status, output, errors) = finish(&mut command(&line), "");
+    (status, output + &errors)
+}
+
 async fn on_a_small_volume(options: Options) -> Option<Cluster> {
     let mut cluster = launch(options)?;
     cluster.wait_ready().await.unwrap();
@@ -61,12 +76,8 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
     };
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     assert!(count > 100, "{count}");
-    let mut status = crate::client_tls::command(&format!("--endpoints={} status", cluster.url(0)));
-    let told = || {
-        crate::client_tls::finish(&mut status, "")
-            .1
-            .contains("data twice")
-    };
+    let mut status = command(&format!("--endpoints={} status", cluster.url(0)));
+    let told = || finish(&mut status, "").1.contains("data twice");
     wait::until_true("the warning", LIMIT, told).await.unwrap();
     let compaction = CompactionRequest {
         revision: revision(&cluster, 0).await,
@@ -75,7 +86,7 @@ async fn a_small_volume_ends_in_the_alarm_and_a_compaction_frees_it() {
     cluster.kv(0).unwrap().compact(compaction).await.unwrap();
     let disarm = format!("--endpoints={} alarm disarm", cluster.url(0));
     wait::until("a write is taken again", LIMIT, async || {
-        crate::client_tls::succeed(&mut crate::client_tls::command(&disarm));
+        crate::client_tls::succeed(&mut command(&disarm));
         put_value(&cluster, "k", 0)
             .await
             .map_err(|it| it.to_string())
@@ -106,7 +117,7 @@ async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
             "--endpoints={} --command-timeout=60s {line}",
             cluster.url(0)
         );
-        crate::client_tls::succeed(&mut crate::client_tls::command(&line))
+        crate::client_tls::succeed(&mut command(&line))
     };
     run("del junk/ --prefix");
     // It makes a checkpoint first.
@@ -192,17 +203,41 @@ async fn a_base_from_before_a_compaction_counts_towards_the_room_for_a_restore()
 async fn a_standby_seeds_on_a_small_volume_which_stands_in_the_way_of_a_cutover() {
     let primary = Cluster::start(Options::new(1)).await.unwrap();
     put_value(&primary, "k", 0).await.unwrap();
-    let options = moving::following(Options::new(1), &primary.urls());
-    let Some(standby) = launch(options) else {
+    // The client port then has no /metrics.
+    let port = quoin_tests::ports::free().unwrap();
+    let flag = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
+    let Some(standby) = small_standby(&primary, Options::new(1).flags([flag])).await else {
         return;
     };
-    moving::wait_phase(&standby, MovePhase::Following)
+    assert_eq!(standby.status(0).await.unwrap().header.unwrap().revision, 2);
+    let (status, output) = ctl(&standby, "move cut --yes");
+    assert!(status == 1 && output.contains("under 128 MiB"), "{output}");
+    assert!(!output.contains("unchecked"), "{output}");
+}
+
+#[tokio::test]
+async fn a_standby_pauses_before_it_fills_its_volume_and_can_be_promoted() {
+    let mut primary = Cluster::start(Options::new(1)).await.unwrap();
+    let Some(standby) = small_standby(&primary, Options::new(1)).await else {
+        return;
+    };
+    // More than the volume holds.
+    for seed in 0..550 {
+        put_value(&primary, "k", seed).await.unwrap();
+    }
+    let is_paused = || (ctl(&standby, "move status").1).contains("replication is paused");
+    wait::until_true("the pause", LIMIT, is_paused)
         .await
         .unwrap();
-    assert_eq!(standby.status(0).await.unwrap().header.unwrap().revision, 2);
-    let line = format!("--endpoints={} move cut --yes", standby.url(0));
-    let (status, output, _) = crate::client_tls::finish(&mut crate::client_tls::command(&line), "");
-    assert!(status == 1 && output.contains("under 128 MiB"), "{output}");
+    let kept = standby.status(0).await.unwrap().header.unwrap().revision;
+    assert!((100..550).contains(&kept), "{kept}");
+    primary.kill(0).unwrap();
+    let (status, output) = ctl(&standby, "move promote --yes");
+    assert_eq!(status, 0, "{output}");
+    // The promotion has compacted the history.
+    let takes_writes = || ctl(&standby, "alarm disarm").0 + ctl(&standby, "put a 1").0 == 0;
+    wait::until_true("room", LIMIT, takes_writes).await.unwrap();
+    assert!(!is_paused());
 }
 
 #[tokio::test]

@@ -97,6 +97,7 @@ pub(crate) enum Concern {
     Split,
     Rival,
     Overtaken,
+    FullVolume,
     Users,
     Alarm,
     OpenPort,

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::lease_order::LeaseOrder;
 use super::polls::{Polls, lift_abandoned_fences};
-use super::{ancestry, batches::commit_changes, restored_etcd, seed};
+use super::{ancestry, batches::commit_changes, restored_etcd, room, seed};
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
@@ -195,6 +195,7 @@ async fn catch_up(
         // revision's deletions before etcd 3.5.16.
         let mut backlog = Spool::open(source, Some(own - 1), settings.spool_bytes).await?;
         while session.revision() < spool.opened_at {
+            room::wait(session).await?;
             let next = backlog.next(settings.batch_bytes);
             let changes = source.receive(STALL_MAX, next).await??;
             check_overlap(session, own, &changes)?;
@@ -240,6 +241,11 @@ impl Following {
         let (batch_bytes, mut intake) = (session.link()?.source.batch_bytes, None);
         loop {
             intake.take_if(|_| spool.is_empty());
+            if room::is_lacking(session).await? {
+                // A promotion must not wait for changes that have no room.
+                intake = None;
+                Box::pin(room::wait(session)).await?;
+            }
             let is_due = session.figures.borrow().source_revision > session.revision()
                 || !self.source.is_etcd();
             match self

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::checkpoint::checkpointer::room_for;
 use super::{ReadTransaction, error::Error, handle::Backend};
 
 /// Other writers can change the free space of a pool by this much between two looks.
@@ -47,6 +48,13 @@ impl Backend {
     pub fn fills_volume(&self) -> bool {
         let hot_bytes = self.shared().unwritten_stored_bytes.load(Ordering::Relaxed);
         self.shared().space.fills_volume(hot_bytes as u64)
+    }
+
+    /// Whether the volume could take little more than the next checkpoint and its log. Blocks.
+    #[doc(hidden)]
+    pub fn is_nearly_full(&self) -> bool {
+        let hot_bytes = self.shared().config.hot_bytes_max as u64;
+        (self.available_bytes()).is_ok_and(|bytes| bytes < room_for(hot_bytes) + hot_bytes)
     }
 
     /// So many keys are alive.

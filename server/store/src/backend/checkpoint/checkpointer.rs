@@ -421,7 +421,7 @@ fn read(cold: &ColdStore, victim: &Victim) -> Result<(Block, Vec<Bytes>), Error>
 }
 
 /// The free space without which no checkpoint of `hot_bytes` begins.
-pub(super) fn room_for(hot_bytes: u64) -> u64 {
+pub(crate) fn room_for(hot_bytes: u64) -> u64 {
     2 * hot_bytes + SPACE_RESERVE_BYTES
 }
 
