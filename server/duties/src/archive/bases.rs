@@ -39,11 +39,13 @@ pub(super) async fn run(worker: &Worker) {
 /// Tells every member what a restore would download, since any may be the one that restores. Runs
 /// until dropped.
 pub(super) async fn publish_size(worker: &Worker, timeline: &Timeline) {
+    let size_of = |chain: &Chain| BaseSize(chain.base.bytes >> 20);
     loop {
-        let size = BaseSize(worker.settled_chain().await.base.bytes >> 20);
-        // The next tick tries again.
-        let _ = worker.member.publish(timeline.id(), &size).await;
-        sleep(worker.archive.tick()).await;
+        let size = size_of(&worker.settled_chain().await);
+        match worker.member.publish(timeline.id(), &size).await {
+            Ok(()) => drop(worker.chain_where(|it| size_of(it) != size).await),
+            Err(_) => sleep(worker.archive.tick()).await,
+        }
     }
 }
 
