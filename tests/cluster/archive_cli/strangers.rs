@@ -1,7 +1,7 @@
 //! The archives of other clusters, which diff and revert take only by name.
 
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{moving, wait};
+use quoin_tests::{golden::testdata, moving, upgrade::unpack, wait};
 
 use super::{clock::marked_time, fixture::Site, ownership::BUMP};
 use crate::client_tls::{command, finish};
@@ -176,4 +176,30 @@ async fn a_restored_cluster_does_not_take_a_dead_stranger_for_its_predecessor() 
         archive.display()
     );
     assert!(own.run_at(&cluster.url(0), &line, 1).1.contains(REFUSAL));
+}
+
+/// `v12-epochs` has three archives of one timeline, whose revision 2 is `shared`. `archive` ends
+/// there. After an election each, `live` has `own` at revision 3, and `clone` has `clone`.
+/// `own.db` is an extract of `live`, and `v12-restored` was restored from that file.
+/// `v12-earlier-epoch` followed `live`'s cluster through that election, and was promoted.
+#[tokio::test]
+async fn recorded_clusters_and_files_know_the_epochs_of_their_source() {
+    let site = Site::prepare(Options::new(1));
+    let recording = |name: &str| testdata().join(format!("upgrade/{name}.tar.gz"));
+    unpack(&recording("v12-epochs"), &site.path("")).unwrap();
+    let mut clusters = vec![restored(&site, "own.db").await];
+    for name in ["v12-restored", "v12-earlier-epoch"] {
+        let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+        unpack(&recording(name), &cluster.member(0).unwrap().data).unwrap();
+        cluster.start_all().unwrap();
+        cluster.wait_ready().await.unwrap();
+        clusters.push(cluster);
+    }
+    for url in clusters.iter().map(|it| it.url(0)) {
+        let (diff, _) = site.run_at(&url, "diff k --from=2 --archive=archive", 0);
+        assert!(diff.contains("- shared"), "{diff}");
+        site.run_at(&url, "diff k --from=3 --archive=live", 0);
+        let (_, errors) = site.run_at(&url, "diff k --from=3 --archive=clone", 1);
+        assert!(errors.contains(REFUSAL), "{errors}");
+    }
 }
