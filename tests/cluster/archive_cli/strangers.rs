@@ -128,11 +128,27 @@ async fn a_restored_cluster_tells_its_source_from_a_clone_of_that() {
             assert!(errors.contains(REFUSAL), "{source} {point}: {errors}");
         }
         assert!(diff("--from=2 --archive=archive", 0).0.contains("- shared"));
-        assert!(
-            diff("--from=4 --archive=archive", 0)
-                .0
-                .contains("- discarded")
-        );
+        // Only the archive knew of the discarded write when the cluster was made.
+        let status = i32::from(source == "own.db");
+        let (output, _) = diff("--from=4 --archive=archive", status);
+        assert_eq!(output.contains("- discarded"), status == 0, "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_copy_of_a_copy_does_not_take_the_later_states_of_the_original() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put /a shared"]).await;
+    let first = restored(&site, "archive").await;
+    site.run_at(&first.url(0), "put /a copy", 0);
+    site.write(&["put /a later"]).await;
+    site.run_at(&first.url(0), "snapshot save first.db", 0);
+    let second = restored(&site, "first.db").await;
+    let url = second.url(0);
+    site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
+    for point in ["3", "latest"] {
+        let line = format!("revert /a --to={point} --archive=archive --yes");
+        assert!(site.run_at(&url, &line, 1).1.contains(REFUSAL), "{point}");
     }
 }
 

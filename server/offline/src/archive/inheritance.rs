@@ -64,6 +64,11 @@ impl Inheritance {
         self.doubts(wanted) && self.points.iter().any(is_forked)
     }
 
+    /// Whether `wanted` is this source's last known state, in which it may have stayed for long.
+    pub fn ends_at(&self, wanted: Wanted<'_>) -> bool {
+        wanted.catalog.id() == self.timeline && wanted.revision == self.reached()
+    }
+
     fn reached(&self) -> i64 {
         self.points.first().map_or(0, |it| it.revision)
     }
@@ -73,14 +78,13 @@ impl Inheritance {
         (self.points.iter()).any(|it| place(catalog, it) != Ancestry::Unknown)
     }
 
-    /// Whether the writer of `catalog` had not left the source's history by `wanted`.
+    /// Whether the writer of `catalog` had not left the known part of the source's history by
+    /// `wanted`. Beyond that part, the source may have run beside the cluster.
     fn shares(&self, catalog: &Catalog, wanted: Wanted<'_>) -> bool {
         let theirs = catalog.lineage.epochs();
-        let common = self.points.iter().enumerate().find_map(|(at, point)| {
+        let common = self.points.iter().find_map(|point| {
             let epoch = theirs.iter().find(|it| it.id == epoch_of(point))?;
-            // An epoch has one leader, so whatever follows in the newest one is the source's too.
-            let own_end = if at == 0 { i64::MAX } else { point.revision };
-            Some((own_end, epoch.end.map(|end| end.revision)))
+            Some((point.revision, epoch.end.map(|end| end.revision)))
         });
         let Some((own_end, their_end)) = common else {
             return false;
