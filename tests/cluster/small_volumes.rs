@@ -193,7 +193,7 @@ async fn a_base_from_before_a_compaction_counts_towards_the_room_for_a_restore()
     };
     cluster.kv(0).unwrap().compact(compaction).await.unwrap();
     // Two copies of the data fit; two of the history would lack over 30 MB.
-    let is_for_base = |bytes| (1.0..10e6).contains(&bytes);
+    let is_for_base = |bytes| (1.0..20e6).contains(&bytes);
     wait_metric(&cluster, "quoin_volume_shortfall_bytes", is_for_base).await;
     renew_base(3.0).await;
     wait_metric(&cluster, "quoin_volume_shortfall_bytes", |it| it == 0.0).await;
@@ -215,20 +215,71 @@ async fn a_standby_seeds_on_a_small_volume_which_stands_in_the_way_of_a_cutover(
     assert!(!output.contains("unchecked"), "{output}");
 }
 
+fn is_paused(standby: &Cluster) -> bool {
+    let (_, output) = ctl(standby, "move status");
+    output.contains("replication is paused") && output.contains("enlarge the full volumes")
+}
+
+/// Writes more than the standby's volume holds, to the key that `key_of` names.
+async fn fill(primary: &Cluster, standby: &Cluster, key_of: fn(u64) -> String) {
+    for seed in 0..550 {
+        put_value(primary, &key_of(seed), seed).await.unwrap();
+    }
+    let paused = wait::until_true("the pause", LIMIT, || is_paused(standby));
+    paused.await.unwrap();
+}
+
+/// Compacts all of the primary's history, and waits until the standby has its next write.
+async fn compact_and_catch_up(primary: &Cluster, standby: &Cluster) {
+    // A compaction keeps the tombstones of its own revision.
+    put(primary, 0, "last", "").await;
+    let line = format!("compaction {}", revision(primary, 0).await);
+    assert_eq!(ctl(primary, &line).0, 0);
+    put(primary, 0, "last", &line).await;
+    let has_it = || ctl(standby, "get last --consistency=s").1.contains(&line);
+    wait::until_true("the write", LIMIT, has_it).await.unwrap();
+    assert!(!is_paused(standby));
+}
+
+#[tokio::test]
+async fn a_paused_standby_goes_on_when_its_primary_has_deleted_and_compacted() {
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    let log = tempfile::tempdir().unwrap();
+    let flag = format!("--wal-dir={}", log.path().display());
+    let Some(standby) = small_standby(&primary, Options::new(1).flags([flag])).await else {
+        return;
+    };
+    fill(&primary, &standby, |_| "k".to_owned()).await;
+    compact_and_catch_up(&primary, &standby).await;
+    // The deletion waits behind puts that have no room.
+    fill(&primary, &standby, |seed| format!("k{seed}")).await;
+    assert_eq!(ctl(&primary, "del k --prefix").0, 0);
+    compact_and_catch_up(&primary, &standby).await;
+}
+
+#[tokio::test]
+async fn a_standby_pauses_while_it_still_has_room_to_delete_its_long_keys() {
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    let Some(standby) = small_standby(&primary, Options::new(1)).await else {
+        return;
+    };
+    // The files hold each key twice, so 20 MB of them fit, but not with their tombstones.
+    for number in 0..400 {
+        put(&primary, 0, &format!("k{number:050000}"), "").await;
+    }
+    let paused = wait::until_true("the pause", LIMIT, || is_paused(&standby));
+    paused.await.unwrap();
+    assert_eq!(ctl(&primary, "del k --prefix").0, 0);
+    compact_and_catch_up(&primary, &standby).await;
+}
+
 #[tokio::test]
 async fn a_standby_pauses_before_it_fills_its_volume_and_can_be_promoted() {
     let mut primary = Cluster::start(Options::new(1)).await.unwrap();
     let Some(standby) = small_standby(&primary, Options::new(1)).await else {
         return;
     };
-    // More than the volume holds.
-    for seed in 0..550 {
-        put_value(&primary, "k", seed).await.unwrap();
-    }
-    let is_paused = || (ctl(&standby, "move status").1).contains("replication is paused");
-    wait::until_true("the pause", LIMIT, is_paused)
-        .await
-        .unwrap();
+    fill(&primary, &standby, |_| "k".to_owned()).await;
     let kept = standby.status(0).await.unwrap().header.unwrap().revision;
     assert!((100..550).contains(&kept), "{kept}");
     primary.kill(0).unwrap();
@@ -237,7 +288,7 @@ async fn a_standby_pauses_before_it_fills_its_volume_and_can_be_promoted() {
     // The promotion has compacted the history.
     let takes_writes = || ctl(&standby, "alarm disarm").0 + ctl(&standby, "put a 1").0 == 0;
     wait::until_true("room", LIMIT, takes_writes).await.unwrap();
-    assert!(!is_paused());
+    assert!(!is_paused(&standby));
 }
 
 #[tokio::test]

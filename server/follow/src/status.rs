@@ -3,11 +3,14 @@
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
+use crate::inbound::{old_copy, room};
 use crate::member::{Figures, Freshness, Local};
-use crate::{inbound::old_copy, notes::Note, outbound::is_fence_unconfirmed, release, rival};
+use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
+const PAUSED: &str = "point the clients at the source, and enlarge the full volumes or compact the \
+    source; if the source is lost for good, run `quoinctl move promote`";
 const RIVAL: &str = "save a snapshot of the side that you give up, and stop it; if that is this \
     cluster, stop any source that it follows too. It can follow the other from empty directories";
 const DRILL: &str = "this cluster was promoted without --follow, as in a drill, and lacks the \
@@ -57,6 +60,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
                 next(local, &mark, phase, true),
                 figures.source_revision
             ),
+            MovePhase::Following if problem.contains(room::PAUSED) => PAUSED.to_owned(),
             _ => next(local, &mark, phase, !figures.problem.is_empty()).to_owned(),
         },
         source_endpoints: endpoints.unwrap_or_default(),

@@ -59,7 +59,7 @@ const FAMILIES: [Family; 6] = [
     ),
 ];
 
-/// `None` without `--follow`. Sends no request.
+/// `None` without `--follow`. Sends no request, but blocks.
 pub(super) fn source(config: &ServerConfig, tls: &Tls) -> Option<Source> {
     let follow = config.extended().follow.as_ref()?;
     Some(Source {
@@ -72,10 +72,7 @@ pub(super) fn source(config: &ServerConfig, tls: &Tls) -> Option<Source> {
         login: follow.login.clone(),
         scratch: config.member_directory().join(SCRATCH),
         key_file: config.encryption_key_file.clone(),
-        // These limits are lower on a small volume.
-        reserve_bytes: (config.wal_kept_bytes_max)
-            .saturating_add(2 * config.wal_segment_bytes)
-            .min(RESERVE_BYTES_MAX),
+        reserve_bytes: super::volume_limits::reserve_bytes(config).min(RESERVE_BYTES_MAX),
         spool_bytes: SPOOL_BYTES_MAX.min(config.memory.limit_bytes / SPOOL_DIVISOR) as u32,
         batch_bytes: BATCH_BYTES,
         backlog_revisions_max: BACKLOG_REVISIONS_MAX,

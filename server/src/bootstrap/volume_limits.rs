@@ -121,16 +121,21 @@ fn volumes(config: &ServerConfig) -> (Option<Volume>, Option<Volume>) {
 pub(super) struct Capacity {
     /// Of the backend's files, beside the log and a checkpoint.
     pub(super) store_bytes: u64,
-    /// Before the member has any files.
+    /// Before the member has any files, beside a checkpoint.
     empty_bytes: u64,
 }
 
 impl Capacity {
     /// What the volume lacks to receive a snapshot of `data_bytes`, or to restore that much from a
     /// base of `base_bytes`. A base is larger than the data if it precedes a compaction.
-    pub(super) fn shortfall_bytes(self, data_bytes: u64, base_bytes: u64) -> u64 {
+    pub(super) fn shortfall_bytes(self, data_bytes: u64, base_bytes: Option<u64>) -> u64 {
+        // A restore makes a snapshot file from the base, and then the store from that file, which
+        // has the pages' slack.
+        let file_bytes = data_bytes + data_bytes / 4;
+        let restore_bytes =
+            base_bytes.map_or(0, |it| it.max(data_bytes).saturating_add(file_bytes));
         let for_snapshot = (2 * data_bytes).saturating_sub(self.store_bytes);
-        for_snapshot.max((data_bytes.saturating_add(base_bytes)).saturating_sub(self.empty_bytes))
+        for_snapshot.max(restore_bytes.saturating_sub(self.empty_bytes))
     }
 }
 
@@ -141,9 +146,17 @@ pub(super) fn capacity(config: &ServerConfig) -> Option<Capacity> {
     let overhead_bytes = limits.overhead_bytes(data.is_shared_with(log));
     Some(Capacity {
         store_bytes: data.bytes.saturating_sub(overhead_bytes),
-        // A snapshot file has the pages' slack, which the store has not.
-        empty_bytes: (data.bytes - data.bytes / 8).saturating_sub(RESERVE_BYTES),
+        empty_bytes: data.bytes.saturating_sub(limits.overhead_bytes(false)),
     })
+}
+
+/// What a download must leave free on the data volume: room for the log if that is there too, and
+/// otherwise for the smallest checkpoint. `config` has been [fitted](fit). Blocks.
+pub(super) fn reserve_bytes(config: &ServerConfig) -> u64 {
+    match volumes(config) {
+        (Some(data), log @ Some(_)) if !data.is_shared_with(log) => RESERVE_BYTES,
+        _ => (config.wal_kept_bytes_max).saturating_add(2 * config.wal_segment_bytes),
+    }
 }
 
 /// Returns `config`, with lower limits if its volumes need them. Blocks.
@@ -255,5 +268,16 @@ mod tests {
         };
         let limits = largest.within(volume(1, 9600), volume(1, 9600));
         assert_eq!(limits.quota_bytes + limits.overhead_bytes(true), 9600 << 20);
+    }
+
+    #[test]
+    fn a_restore_needs_room_for_its_snapshot_file_beside_the_base_and_then_the_data() {
+        let capacity = Capacity {
+            store_bytes: 200,
+            empty_bytes: 200,
+        };
+        assert_eq!(capacity.shortfall_bytes(100, None), 0);
+        assert_eq!(capacity.shortfall_bytes(100, Some(0)), 25);
+        assert_eq!(capacity.shortfall_bytes(40, Some(160)), 10);
     }
 }

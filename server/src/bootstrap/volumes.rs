@@ -51,9 +51,7 @@ pub(super) fn export(
         if config.quota != Quota::Disabled {
             backend.note_capacity(capacity.store_bytes);
         }
-        let base_bytes = archive
-            .as_ref()
-            .map_or(0, |it| it.figures.lock().base_bytes);
+        let base_bytes = archive.as_ref().map(|it| it.figures.lock().base_bytes);
         // A quota that ensured room for a second copy would stop clusters that work.
         capacity.shortfall_bytes(backend.sizes().in_use_bytes, base_bytes) as f64
     };

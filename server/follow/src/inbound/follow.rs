@@ -189,16 +189,24 @@ async fn catch_up(
     }
     let mut spool = Spool::open(source, None, settings.spool_bytes).await?;
     if !may_resume || spool.opened_at - own > settings.backlog_revisions_max {
+        // A seed that was interrupted needs its history, to return to the last whole copy.
+        if session.phase() == MovePhase::Following {
+            room::make_for_snapshot(session, source).await?;
+        }
         seed::load(session, source, id, &mut spool).await?;
     } else if spool.opened_at > own {
         // From the last known revision: a watch that begins at the compact revision lacks that
         // revision's deletions before etcd 3.5.16.
         let mut backlog = Spool::open(source, Some(own - 1), settings.spool_bytes).await?;
         while session.revision() < spool.opened_at {
-            room::wait(session).await?;
             let next = backlog.next(settings.batch_bytes);
             let changes = source.receive(STALL_MAX, next).await??;
             check_overlap(session, own, &changes)?;
+            if room::is_lacking_for(session, &changes).await? {
+                // Clients' renewals and reads need the polls, which run only beside the stream.
+                return Spool::open(source, Some(session.revision() - 1), settings.spool_bytes)
+                    .await;
+            }
             commit_changes(session, changes).await?;
         }
     }
@@ -241,11 +249,6 @@ impl Following {
         let (batch_bytes, mut intake) = (session.link()?.source.batch_bytes, None);
         loop {
             intake.take_if(|_| spool.is_empty());
-            if room::is_lacking(session).await? {
-                // A promotion must not wait for changes that have no room.
-                intake = None;
-                Box::pin(room::wait(session)).await?;
-            }
             let is_due = session.figures.borrow().source_revision > session.revision()
                 || !self.source.is_etcd();
             match self
@@ -255,6 +258,11 @@ impl Following {
             {
                 Ok(changes) => {
                     let mut changes = changes?;
+                    if room::is_lacking_for(session, &changes).await? {
+                        // A promotion must not wait for changes that have no room.
+                        intake = None;
+                        Box::pin(room::wait(session, &self.source)).await?;
+                    }
                     if intake.is_none() {
                         intake = Some(session.intake.lock().await);
                     }

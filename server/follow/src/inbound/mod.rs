@@ -7,7 +7,7 @@ mod lease_order;
 pub(crate) mod old_copy;
 mod polls;
 mod restored_etcd;
-mod room;
+pub(crate) mod room;
 mod seed;
 mod snapshot;
 mod superseded;

@@ -1,15 +1,26 @@
-//! Holds the source's changes back while the copy fills the leader's volume.
+//! Holds the source's puts back while the copy fills the leader's volume.
 //!
 //! Only the source's quota limits a copy. Members with equal volumes would fill them together, and
 //! could then neither start nor be promoted. As for NOSPACE, other files on the volume are no
-//! reason to stop: a member that they crowd out leaves the work to the others.
+//! reason to stop, and the copy keeps room to delete all its keys.
+
+use std::time::Duration;
 
 use quoin_base::blocking;
-use tokio::time::sleep;
+use quoin_state::moving::Rows;
+use quoin_store::mvcc::change_set::{Change, Effect};
+use quoin_store::mvcc::record;
+use tokio::time::{Instant, sleep};
 
-use crate::error::Result;
+use super::batches::commit_rows;
+use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
-use crate::session::Session;
+use crate::{session::Session, source::Connection};
+
+/// Other members have the leader's concerns only as a text, which begins so.
+pub(crate) const PAUSED: &str = "replication is paused";
+/// The backend gives the space of a compaction back in the background.
+const RECLAIM_TIME: Duration = Duration::from_secs(10);
 
 /// Ends the concern with the wait, which a promotion may cut short.
 struct Waiting<'a>(&'a Session);
@@ -20,7 +31,13 @@ impl Drop for Waiting<'_> {
     }
 }
 
-pub(super) async fn is_lacking(session: &Session) -> Result<bool> {
+pub(super) async fn is_lacking_for(session: &Session, changes: &[Change]) -> Result<bool> {
+    let is_put =
+        |it: &Change| matches!(&it.effect, Some(Effect::Record(it)) if !record::is_tombstone(it));
+    Ok(is_lacking(session).await? && changes.iter().any(is_put))
+}
+
+async fn is_lacking(session: &Session) -> Result<bool> {
     if !session.backend.fills_volume() {
         return Ok(false);
     }
@@ -28,21 +45,49 @@ pub(super) async fn is_lacking(session: &Session) -> Result<bool> {
     Ok(blocking::spawn(move || backend.is_nearly_full()).await?)
 }
 
-/// Returns once the volume has grown, or an earlier compaction has freed some of it.
-pub(super) async fn wait(session: &Session) -> Result<()> {
-    let mut waiting = None;
+/// Returns once the volume has grown, or a compaction has freed some of it.
+///
+/// # Errors
+/// [`Error::Compacted`] if only a snapshot can bring the deletions behind the waiting puts.
+pub(super) async fn wait(session: &Session, source: &Connection) -> Result<()> {
+    let text = format!(
+        "{PAUSED}, because the copy fills the volume of member {:x}",
+        session.member_id
+    );
+    session.set_concern(Concern::FullVolume, Some(text));
+    let (_waiting, mut compacted_at) = (Waiting(session), Instant::now());
     while is_lacking(session).await? {
-        waiting.get_or_insert_with(|| {
-            let text = format!(
-                "replication is paused, because the copy fills the volume of member {:x}; enlarge \
-                 the members' volumes",
-                session.member_id
-            );
-            tracing::error!("{text}");
-            session.set_concern(Concern::FullVolume, Some(text));
-            Waiting(session)
-        });
+        let known = session.store.compact_revision();
+        // The session's other calls report a source that fails.
+        if let Ok(Some(revision)) = source.compact_revision_above(known).await {
+            if known < session.revision() {
+                compact(session, revision).await?;
+                compacted_at = Instant::now();
+            } else if compacted_at.elapsed() > RECLAIM_TIME {
+                return Err(Error::Compacted(known));
+            }
+        }
         sleep(TICK).await;
     }
     Ok(())
+}
+
+/// Lets a full copy drop the history that the source's snapshot lacks, before it downloads that.
+pub(super) async fn make_for_snapshot(session: &Session, source: &Connection) -> Result<()> {
+    if is_lacking(session).await?
+        && let known = session.store.compact_revision()
+        && let Some(revision) = source.compact_revision_above(known).await?
+    {
+        compact(session, revision).await?;
+    }
+    Ok(())
+}
+
+/// Takes a compaction of the source ahead of the changes that precede it.
+async fn compact(session: &Session, revision: i64) -> Result<()> {
+    let rows = Rows {
+        rows: Vec::new(),
+        compact_revision: Some(revision.min(session.revision())),
+    };
+    commit_rows(session, rows).await
 }

@@ -13,6 +13,7 @@ use quoin_state::moving::Rows;
 use quoin_store::backend::{Backend, Table};
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image};
+use quoin_store::mvcc::record;
 use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
@@ -137,18 +138,27 @@ impl Snapshot {
     /// Fails if the volume cannot take the records after the store's revision. Blocks.
     pub(super) fn check_room(&self, backend: &Backend) -> Result<()> {
         let free_bytes = backend.available_bytes().unwrap_or(u64::MAX);
-        let with_log = |bytes: u64| bytes + bytes.min(self.reserve_bytes) + self.reserve_bytes / 2;
-        if with_log(self.bytes) <= free_bytes {
+        // The files hold each key twice, and so would its tombstone. The snapshot's own space,
+        // which is free afterwards, covers one of those two.
+        let needed = |bytes: u64, key_bytes: u64| {
+            let log_bytes = bytes.min(self.reserve_bytes);
+            bytes + 2 * key_bytes + log_bytes + backend.checkpoint_room_bytes(bytes + key_bytes)
+        };
+        if needed(self.bytes, self.bytes) <= free_bytes {
             return Ok(());
         }
-        let (after, mut bytes) = (backend.read().revision(), 0);
+        let (after, mut bytes, mut key_bytes) = (backend.read().revision(), 0, 0);
         let _ = self.file.for_each_record(&mut |revision, encoded| {
-            bytes += u64::from(revision.main > after) * encoded.len() as u64;
+            if revision.main > after {
+                bytes += encoded.len() as u64;
+                key_bytes += record::key_of(encoded).len() as u64;
+            }
             ControlFlow::Continue(())
         })?;
-        (with_log(bytes) <= free_bytes)
+        let needed_bytes = needed(bytes, key_bytes);
+        (needed_bytes <= free_bytes)
             .then_some(())
-            .ok_or(Error::NoRoomToLoad(with_log(bytes) + self.bytes))
+            .ok_or(Error::NoRoomToLoad(needed_bytes + self.bytes))
     }
 
     /// See [`EtcdFile::bumps`].

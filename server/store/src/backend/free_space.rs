@@ -50,11 +50,22 @@ impl Backend {
         self.shared().space.fills_volume(hot_bytes as u64)
     }
 
-    /// Whether the volume could take little more than the next checkpoint and its log. Blocks.
+    /// Whether the volume could take little more than the next checkpoint, the deletion of all
+    /// keys, and their log. Blocks.
     #[doc(hidden)]
     pub fn is_nearly_full(&self) -> bool {
-        let hot_bytes = self.shared().config.hot_bytes_max as u64;
-        (self.available_bytes()).is_ok_and(|bytes| bytes < room_for(hot_bytes) + hot_bytes)
+        let shared = self.shared();
+        let hot_bytes = shared.config.hot_bytes_max as u64;
+        let needed_bytes = room_for(hot_bytes) + hot_bytes + 2 * shared.space.deletion_bytes();
+        (self.available_bytes()).is_ok_and(|bytes| bytes < needed_bytes)
+    }
+
+    /// The free space that each checkpoint needs while the store takes `added_bytes` more.
+    #[doc(hidden)]
+    pub fn checkpoint_room_bytes(&self, added_bytes: u64) -> u64 {
+        let shared = self.shared();
+        let hot_bytes = shared.unwritten_stored_bytes.load(Ordering::Relaxed) as u64;
+        room_for((hot_bytes + added_bytes).min(shared.config.hot_bytes_max as u64))
     }
 
     /// So many keys are alive.

@@ -163,9 +163,14 @@ impl Space {
 
     /// What is in use after all keys were deleted, and before a compaction.
     fn with_tombstones(&self, sizes: Sizes) -> u64 {
+        sizes.in_use_bytes + self.deletion_bytes()
+    }
+
+    /// What deleting all keys adds to the files at most.
+    pub(crate) fn deletion_bytes(&self) -> u64 {
         let keys_count = self.keys_count.load(Ordering::Relaxed);
         let bytes = keys_count.saturating_mul(self.tombstone_bytes.load(Ordering::Relaxed));
-        sizes.in_use_bytes + with_slack(bytes.min(self.tombstones_bytes.load(Ordering::Relaxed)))
+        with_slack(bytes.min(self.tombstones_bytes.load(Ordering::Relaxed)))
     }
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.

@@ -119,7 +119,8 @@ impl Staging {
             return Ok(());
         }
         self.write_pending()?;
-        if self.uncommitted_bytes >= COMMIT_BYTES {
+        // A small volume keeps only the room for a checkpoint free.
+        if self.uncommitted_bytes >= COMMIT_BYTES.min(self.shared.config.hot_bytes_max) {
             return self.commit(None);
         }
         let was_committable = std::mem::take(&mut self.is_committable);
