@@ -16,6 +16,9 @@ const PUT_OVERHEAD_BYTES: usize = 256;
 const TOMBSTONE_BYTES: usize = 64;
 /// What a member's log keeps of the parts.
 const LOG_BYTES_MAX: i64 = 512 << 20;
+/// A checkpoint needs room for a second copy of what it writes, and leaves a reserve free.
+const HOT_BYTES_MAX: i64 = 128 << 20;
+const RESERVE_BYTES: i64 = 16 << 20;
 /// `--manage-space` compacts from this share of the quota.
 const MANAGED_PERCENT_MAX: i64 = 80;
 /// A member that is down must not hold up the revert for longer.
@@ -67,7 +70,8 @@ impl Growth {
         let member_id = status.header.unwrap_or_default().member_id;
         let figure = |name| Some(metrics.value(name).filter(|it| !it.is_nan())? as i64);
         let free_bytes = figure("quoin_volume_available_bytes").unwrap_or(i64::MAX);
-        let volume_bytes = self.file_bytes + self.bytes.min(LOG_BYTES_MAX);
+        let checkpoint_bytes = self.file_bytes.min(HOT_BYTES_MAX) + RESERVE_BYTES;
+        let volume_bytes = self.file_bytes + self.bytes.min(LOG_BYTES_MAX) + checkpoint_bytes;
         if volume_bytes >= free_bytes {
             return Some(format!(
                 "the revert and its log need {volume_bytes} bytes, and the volume of member \
@@ -121,7 +125,7 @@ mod tests {
             (6000, "NaN", "fits"),
             (7000, "1e12", "--manage-space leaves 1000"),
             (6000, "1e8", "needs 2064 bytes"),
-            (6000, "3000", "has 3000 free"),
+            (6000, "1e7", "has 10000000 free"),
         ] {
             let metrics = Metrics(format!(
                 "quoin_space_compactions_total 0\n\
