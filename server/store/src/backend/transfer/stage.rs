@@ -18,7 +18,7 @@ use super::export::{
     FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION_UNDIGESTED, Totals, frame_checksum,
 };
 use crate::backend::checkpoint::block_writer::BlockWriter;
-use crate::backend::checkpoint::checkpointer::SPACE_RESERVE_BYTES;
+use crate::backend::checkpoint::checkpointer::room_for;
 use crate::backend::checkpoint::install::Staged;
 use crate::backend::checkpoint::inventory::{Inventory, Tally};
 use crate::backend::checkpoint::page::{PageMap, decode_page};
@@ -119,8 +119,12 @@ impl Staging {
             return Ok(());
         }
         self.write_pending()?;
-        // A small volume keeps only the room for a checkpoint free.
-        if self.uncommitted_bytes >= COMMIT_BYTES.min(self.shared.config.hot_bytes_max) {
+        // The room that `check_space` demands grows with what is uncommitted.
+        let is_cramped = || {
+            let needed_bytes = room_for((self.uncommitted_bytes + WRITE_BEHIND_BYTES) as u64);
+            (self.shared.available_bytes()).is_ok_and(|bytes| bytes < needed_bytes)
+        };
+        if self.uncommitted_bytes >= COMMIT_BYTES || is_cramped() {
             return self.commit(None);
         }
         let was_committable = std::mem::take(&mut self.is_committable);
@@ -145,8 +149,7 @@ impl Staging {
     /// Refuses what the disk may not hold while the engine can still be closed: one that
     /// met a full disk keeps its files, and the space that they take.
     fn check_space(&self, payload_bytes: usize) -> Result<(), Error> {
-        let written_bytes = self.uncommitted_bytes + payload_bytes;
-        let needed_bytes = 2 * written_bytes as u64 + SPACE_RESERVE_BYTES;
+        let needed_bytes = room_for((self.uncommitted_bytes + payload_bytes) as u64);
         let available_bytes = self.shared.available_bytes()?;
         self.shared.check_space(available_bytes, needed_bytes)
     }
