@@ -9,8 +9,9 @@ use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
-const PAUSED: &str = "point the clients at the source, and enlarge the full volumes or compact the \
-    source; if the source is lost for good, run `quoinctl move promote`";
+const PAUSED: &str = "point the clients at the source, and enlarge the full volumes; if history \
+    fills them, a compaction of the source is enough. If the source is lost for good, run \
+    `quoinctl move promote`";
 const RIVAL: &str = "save a snapshot of the side that you give up, and stop it; if that is this \
     cluster, stop any source that it follows too. It can follow the other from empty directories";
 const DRILL: &str = "this cluster was promoted without --follow, as in a drill, and lacks the \

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quoin_base::blocking;
+use quoin_proto::etcdserverpb::StatusResponse;
 use quoin_state::moving::Rows;
 use quoin_store::mvcc::change_set::{Change, Effect};
 use quoin_store::mvcc::record;
@@ -15,7 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::batches::commit_rows;
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
-use crate::{session::Session, source::Connection};
+use crate::session::Session;
+use crate::source::{Connection, path};
 
 /// Other members have the leader's concerns only as a text, which begins so.
 pub(crate) const PAUSED: &str = "replication is paused";
@@ -63,13 +65,37 @@ pub(super) async fn wait(session: &Session, source: &Connection) -> Result<()> {
             if known < session.revision() {
                 compact(session, revision).await?;
                 compacted_at = Instant::now();
-            } else if compacted_at.elapsed() > RECLAIM_TIME {
+            } else if compacted_at.elapsed() > RECLAIM_TIME && would_gain(session, source).await? {
                 return Err(Error::Compacted(known));
             }
         }
         sleep(TICK).await;
     }
     Ok(())
+}
+
+/// Whether the source's snapshot is smaller than the copy, and fits beside it. A session that
+/// waits for room to load one serves no client of etcd, because it does not poll the users.
+async fn would_gain(session: &Session, source: &Connection) -> Result<bool> {
+    let Ok(status) = source.call::<StatusResponse>(path::STATUS, &()).await else {
+        return Ok(false);
+    };
+    let data_bytes = status.db_size_in_use.unsigned_abs();
+    // etcd sends its file, with the free pages.
+    let download_bytes = match source.is_etcd() {
+        true => status.db_size.unsigned_abs(),
+        false => data_bytes,
+    };
+    let reserve_bytes = session.link()?.source.reserve_bytes;
+    let backend = session.backend.clone();
+    let fits = move || {
+        let loading_bytes = data_bytes + backend.checkpoint_room_bytes(data_bytes);
+        let log_bytes = data_bytes.min(reserve_bytes);
+        let needed_bytes = download_bytes + (loading_bytes + log_bytes).max(reserve_bytes);
+        data_bytes < backend.sizes().in_use_bytes
+            && (backend.available_bytes()).is_ok_and(|bytes| needed_bytes <= bytes)
+    };
+    Ok(blocking::spawn(fits).await?)
 }
 
 /// Lets a full copy drop the history that the source's snapshot lacks, before it downloads that.

@@ -254,7 +254,8 @@ impl Verb {
                     Kind::Obstacle,
                     format!(
                         "{name} is down or missing from --follow, so its hash is unknown; each \
-                         member needs a URL of its own there"
+                         member needs a URL of its own there, and counts as down without a leader \
+                         or with a certificate that is refused"
                     ),
                 ),
             }

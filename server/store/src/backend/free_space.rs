@@ -47,17 +47,19 @@ impl Backend {
     #[doc(hidden)]
     pub fn fills_volume(&self) -> bool {
         let hot_bytes = self.shared().unwritten_stored_bytes.load(Ordering::Relaxed);
-        self.shared().space.fills_volume(hot_bytes as u64)
+        self.shared().space.fills_volume(hot_bytes as u64, 0)
     }
 
-    /// Whether the volume could take little more than the next checkpoint, the deletion of all
-    /// keys, and their log. Blocks.
+    /// Whether the store is past the size at which a voter on this volume has raised NOSPACE, and
+    /// the volume could take little more than a checkpoint and the deletion of all keys. Blocks.
     #[doc(hidden)]
     pub fn is_nearly_full(&self) -> bool {
         let shared = self.shared();
         let hot_bytes = shared.config.hot_bytes_max as u64;
         let needed_bytes = room_for(hot_bytes) + hot_bytes + 2 * shared.space.deletion_bytes();
-        (self.available_bytes()).is_ok_and(|bytes| bytes < needed_bytes)
+        let unwritten_bytes = shared.unwritten_stored_bytes.load(Ordering::Relaxed) as u64;
+        (shared.space).fills_volume(unwritten_bytes, hot_bytes / 4)
+            && (self.available_bytes()).is_ok_and(|bytes| bytes < needed_bytes)
     }
 
     /// The free space that each checkpoint needs while the store takes `added_bytes` more.

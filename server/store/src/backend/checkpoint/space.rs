@@ -149,11 +149,12 @@ impl Space {
         charged_bytes.max(self.with_tombstones(sizes).saturating_sub(spare_bytes))
     }
 
-    /// Whether the store's own files take all that the volume can hold of them.
-    pub(crate) fn fills_volume(&self, hot_bytes: u64) -> bool {
+    /// Whether the store's own files take all that the volume can hold of them, and `excess_bytes`.
+    pub(crate) fn fills_volume(&self, hot_bytes: u64, excess_bytes: u64) -> bool {
         let sizes = self.live_sizes(hot_bytes);
         let bytes = sizes.allocated_bytes.max(self.with_tombstones(sizes));
-        (1..=bytes).contains(&self.capacity_bytes.load(Ordering::Relaxed))
+        (1..=bytes.saturating_sub(excess_bytes))
+            .contains(&self.capacity_bytes.load(Ordering::Relaxed))
     }
 
     /// Without the bytes in memory that a compaction has discarded.
