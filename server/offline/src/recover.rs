@@ -175,7 +175,7 @@ impl Plan {
                 // A cluster that never archived passes its own source on unchanged.
                 let mark = ArchiveMark::read(&view, recovery.source.cluster_id);
                 provenance.is_complete |= is_complete && mark.timeline == provenance.timeline;
-                directory.set_provenance(&provenance);
+                directory.set_provenance(&provenance.founding_at(view.revision()));
             }
             directory.finish(Applied {
                 term: state.last.term,

@@ -112,10 +112,15 @@ impl Site {
 
     /// Destroys the member, and starts one that is restored with `flags`. Returns the output.
     pub(super) async fn restore(&mut self, flags: &str) -> String {
+        self.restore_from("archive", flags).await
+    }
+
+    /// As [`Self::restore`], from an archive or a file in the folder.
+    pub(super) async fn restore_from(&mut self, source: &str, flags: &str) -> String {
         self.cluster.kill_all().unwrap();
         fs::remove_dir_all(&self.cluster.member(0).unwrap().data).unwrap();
         let member = self.cluster.founding_flags(0).unwrap().join(" ");
-        let (output, errors) = self.run(&format!("snapshot restore archive {member} {flags}"), 0);
+        let (output, errors) = self.run(&format!("snapshot restore {source} {member} {flags}"), 0);
         self.cluster.start_all().unwrap();
         self.cluster.wait_ready().await.unwrap();
         self.wait_archived().await;

@@ -128,10 +128,7 @@ async fn a_restored_cluster_tells_its_source_from_a_clone_of_that() {
             assert!(errors.contains(REFUSAL), "{source} {point}: {errors}");
         }
         assert!(diff("--from=2 --archive=archive", 0).0.contains("- shared"));
-        // Only the archive knew of the discarded write when the cluster was made.
-        let status = i32::from(source == "own.db");
-        let (output, _) = diff("--from=4 --archive=archive", status);
-        assert_eq!(output.contains("- discarded"), status == 0, "{output}");
+        assert!(diff("--from=4 --archive=archive", 1).1.contains(REFUSAL));
     }
 }
 
@@ -141,15 +138,36 @@ async fn a_copy_of_a_copy_does_not_take_the_later_states_of_the_original() {
     site.write(&["put /a shared"]).await;
     let first = restored(&site, "archive").await;
     site.run_at(&first.url(0), "put /a copy", 0);
+    marked_time(&first).await;
+    let time = marked_time(&site.cluster).await;
     site.write(&["put /a later"]).await;
     site.run_at(&first.url(0), "snapshot save first.db", 0);
     let second = restored(&site, "first.db").await;
     let url = second.url(0);
     site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
-    for point in ["3", "latest"] {
+    for point in ["3", "latest", &time] {
         let line = format!("revert /a --to={point} --archive=archive --yes");
         assert!(site.run_at(&url, &line, 1).1.contains(REFUSAL), "{point}");
     }
+}
+
+#[tokio::test]
+async fn a_discarded_revision_is_refused_if_a_copy_without_a_bump_has_reused_its_number() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put /a shared", "put /a discarded", "put /a skipped"])
+        .await;
+    let mut copy = Cluster::prepare(Options::new(1)).unwrap();
+    let member = copy.founding_flags(0).unwrap().join(" ");
+    site.run("archive extract archive old.db --to=2", 0);
+    site.run(&format!("snapshot restore old.db {member}"), 0);
+    copy.start_all().unwrap();
+    copy.wait_ready().await.unwrap();
+    site.run_at(&copy.url(0), "put /a own", 0);
+    site.run_at(&copy.url(0), "snapshot save copy.db", 0);
+    site.restore_from("copy.db", BUMP).await;
+    site.says("diff /a --from=2 --archive=archive", 0, "- shared");
+    site.says("diff /a --from=3 --archive=archive", 1, REFUSAL);
+    site.says("diff /a --from=4 --archive=archive", 0, "- skipped");
 }
 
 #[tokio::test]

@@ -54,6 +54,8 @@ pub struct Catalog {
     pub sequel: Option<Sequel>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
     pub follower: Option<(String, i64)>,
+    /// Up to this revision, the next timeline's cluster may have used the numbers for other writes.
+    pub reused_max: Option<i64>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
     /// The timeline whose past is read has this one's history up to here, by recorded parents.
@@ -163,6 +165,7 @@ impl Catalog {
             has_had_standby: false,
             restored_from: None,
             sequel: None,
+            reused_max: None,
             follower: None,
             link: Link::Continued,
             inherited: None,

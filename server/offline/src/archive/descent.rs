@@ -39,6 +39,7 @@ struct View {
     forked_after: Option<Position>,
     restored_from: Option<i64>,
     sequel: Option<Sequel>,
+    reused_max: Option<i64>,
     follower: Option<(String, i64)>,
 }
 
@@ -77,6 +78,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
             forked_after: fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default())),
             restored_from: first_restore_of(it, catalogs),
             sequel: child.and_then(|child| sequel_of(it, child)),
+            reused_max: child.and_then(|it| inherited_max(it)),
             follower: child
                 .filter(|it| it.has_followed())
                 .map(|it| (it.id().to_owned(), it.first_revision())),
@@ -88,6 +90,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         catalog.forked_after = view.forked_after;
         catalog.restored_from = view.restored_from;
         catalog.sequel = view.sequel;
+        catalog.reused_max = view.reused_max;
         catalog.follower = view.follower;
     }
 }
@@ -109,11 +112,16 @@ fn may_precede(older: &Catalog, root: &Catalog) -> bool {
         && root.parent.is_none()
 }
 
-fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {
+/// The last revision that the history of `child` can have reached before its bump.
+fn inherited_max(child: &Catalog) -> Option<i64> {
     // The record is only a lower bound, and lacks the bump. An unusual bump passes for inherited
     // writes, as do the child's own before it began its timeline. Both only make a reader doubt.
     let recorded = child.parent.as_ref()?.revision;
-    let inherited_max = recorded + (child.first_revision() - recorded).max(0) % REVISION_BUMP;
+    Some(recorded + (child.first_revision() - recorded).max(0) % REVISION_BUMP)
+}
+
+fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {
+    let (recorded, inherited_max) = (child.parent.as_ref()?.revision, inherited_max(child)?);
     let base = child
         .bases
         .first()

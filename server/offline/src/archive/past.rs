@@ -196,6 +196,7 @@ impl<'a> Past<'a> {
             position: route.end,
             ..Provenance::default()
         };
+        let provenance = provenance.with_epochs(&catalog.lineage, route.end);
         let (base, image) = reader.base(&route.base, told)?;
         let base_compact_revision = image.compact_revision;
         let mut rows = Rows::new(image, route.base.to, route.end);
@@ -222,7 +223,7 @@ impl<'a> Past<'a> {
             bypassed: Vec::new(),
             reader,
             route,
-            provenance: provenance.with_epochs(&catalog.lineage, catalog.end()),
+            provenance,
             base,
             base_compact_revision,
             room_bytes,

@@ -87,7 +87,11 @@ fn sources_text(source: &Provenance) -> String {
         });
         format!("{} {}", source.timeline, Vec::from_iter(points).join(" "))
     });
-    Vec::from_iter(texts).join(",").trim_end().to_owned()
+    let nameless = source.is_indirect.then(|| "- 0.0.0".to_owned());
+    Vec::from_iter(nameless.into_iter().chain(texts))
+        .join(",")
+        .trim_end()
+        .to_owned()
 }
 
 fn point(sent: HistoryPoint) -> Point {

@@ -219,7 +219,7 @@ impl Import {
             stream.row(
                 Table::Meta,
                 SOURCE_ROW.into(),
-                provenance.encode_to_vec().into(),
+                provenance.founding_at(self.revision).encode_to_vec().into(),
             );
         }
         if let Some(compact_revision) = compact_revision {

@@ -37,10 +37,13 @@ pub struct Provenance {
     /// The timelines that `timeline`'s cluster was made from, nearest first. Their lists are empty.
     #[prost(message, repeated, tag = "101")]
     pub earlier: Vec<Self>,
-    /// Some epochs of the history that wrote `timeline`, newest first. The first ends where that
-    /// history stood when the state was taken. Empty before 0.12.16, and without epochs.
+    /// Some epochs of the history that wrote `timeline`, newest first. The first ends at the state
+    /// that was taken from that history. Empty before 0.12.16, and without epochs.
     #[prost(message, repeated, tag = "102")]
     pub epochs: Vec<Epoch>,
+    /// That state has since passed through a cluster without a timeline, which changed it.
+    #[prost(bool, tag = "103")]
+    pub is_indirect: bool,
 }
 
 impl Provenance {
@@ -77,25 +80,34 @@ impl Provenance {
         self
     }
 
-    /// This timeline, as written by a history that has `lineage` and stands at `reached`.
+    /// This timeline, as written by a history with `lineage` up to `reached`.
     #[must_use]
     pub fn with_epochs(mut self, lineage: &Lineage, reached: Position) -> Self {
         let all = lineage.epochs();
         // The cluster may have held many elections since it last uploaded.
-        let shared = all.partition_point(|it| it.end.is_some_and(|end| end < self.position));
+        let index_of = |at| all.partition_point(|it| it.end.is_some_and(|end| end < at));
+        let (shared, newest) = (index_of(self.position), index_of(reached));
         let is_kept = |at: &usize| {
             let is_before =
                 |last: usize| (last.saturating_sub(EPOCHS_COUNT - 1)..=last).contains(at);
-            is_before(shared) || is_before(all.len() - 1)
+            *at <= newest && (is_before(shared) || is_before(newest))
         };
         let kept = (0..all.len()).rev().filter(is_kept).map(|at| Epoch {
             // Readers compare only revisions, and the row must stay short.
             end: Some(Position::of_revision(
-                all[at].end.unwrap_or(reached).revision,
+                all[at].end.unwrap_or(reached).min(reached).revision,
             )),
             ..all[at]
         });
         self.epochs = kept.collect();
+        self
+    }
+
+    /// This source, for a cluster that is founded on a state at `revision`.
+    #[must_use]
+    pub fn founding_at(mut self, revision: i64) -> Self {
+        let taken = self.epochs.first().and_then(|it| it.end);
+        self.is_indirect |= taken.is_some_and(|it| it.revision != revision);
         self
     }
 
@@ -114,7 +126,8 @@ impl Provenance {
         staging.put_meta(SOURCE_ROW, self.encode_to_vec().into());
     }
 
-    /// `None` for the files of etcd, of releases before 0.8.1, and of a cluster without an archive.
+    /// `None` for the files of releases before 0.8.1, and of a history that never had an archive.
+    /// An etcd keeps the row of the file from which it was restored.
     ///
     /// # Errors
     /// The file is damaged.

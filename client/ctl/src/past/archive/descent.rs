@@ -5,7 +5,7 @@
 
 use quoin_client::proto::quoinapipb::{HistoryPoint, Relation};
 use quoin_client::{Client, Error};
-use quoin_offline::archive::{Catalog, Inheritance, REVISION_BUMP, Target, Wanted};
+use quoin_offline::archive::{Catalog, Inheritance, Target, Wanted};
 use tonic::Code;
 
 use super::connected::{Place, relation_of, revision_in_cluster};
@@ -74,8 +74,7 @@ impl Descent<'_> {
         // Revision 1 is that of an empty store.
         let has_data = self.revision > 1;
         Ok(match (self.place, target) {
-            // Without a bump, it may have used that number itself before it began its timeline.
-            (Place::Writes(id), Target::Revision(revision)) if !self.has_skipped(id, revision) => {
+            (Place::Writes(_), Target::Revision(it)) if Some(it) <= catalog.reused_max => {
                 sources.iter().any(|it| it.doubts(wanted))
             }
             // Its own archive also has the writes that its restore has discarded.
@@ -104,12 +103,6 @@ impl Descent<'_> {
                 marked(last).await? > Some(1)
             }
         })
-    }
-
-    /// Whether a restore's bump lies between `revision` and the timeline `own`.
-    fn has_skipped(&self, own: &str, revision: i64) -> bool {
-        let mut own = self.catalogs.iter().filter(|it| it.id() == own);
-        own.any(|it| it.first_revision() - revision > REVISION_BUMP / 2)
     }
 }
 
