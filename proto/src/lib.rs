@@ -46,9 +46,9 @@ pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 /// newest first and separated by spaces. Term 0 is unknown.
 pub const FOLLOWED_KEY: &str = "quoin-followed";
 
-/// The metadata key under which a reply to `Ancestry.Check` tells from which timelines a cluster was
-/// restored or recovered, nearest first. Each has the form of [`FOLLOWED_KEY`], and commas separate
-/// them. If the nearest source had no timeline, its id is `-`.
+/// The metadata key under which a reply to `Ancestry.Check` tells from which timelines a cluster
+/// was restored or recovered, nearest first. Each has the form of [`FOLLOWED_KEY`], and commas
+/// separate them. If the nearest source had no timeline, its id is `-`.
 pub const SOURCES_KEY: &str = "quoin-sources";
 
 /// The metadata key under which a reply to `Maintenance.Status` repeats the member's metrics of its
