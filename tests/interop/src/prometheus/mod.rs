@@ -11,7 +11,7 @@ mod server;
 use std::time::{Duration, Instant};
 
 use quoin_proto::etcdserverpb::{
-    MoveLeaderRequest, PutRequest, StatusRequest, kv_client::KvClient,
+    MoveLeaderRequest, PutRequest, StatusRequest, StatusResponse, kv_client::KvClient,
     maintenance_client::MaintenanceClient,
 };
 use quoin_tests::{
@@ -20,7 +20,7 @@ use quoin_tests::{
     wires::{Line, Trouble, between},
 };
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
+use tonic::{Response, transport::Channel};
 
 use self::{
     load::send_load,
@@ -233,6 +233,15 @@ fn misleading(alerts: &Alerts, expected: &[&str]) -> Vec<&'static str> {
     EXACT.into_iter().filter(is_wrong).collect()
 }
 
+/// As the alerts count it: Quoin's quota ignores the unused space in its files.
+fn used_bytes(status: &Response<StatusResponse>) -> i64 {
+    let space = status.metadata().get(quoin_proto::SPACE_KEY);
+    let used = space.and_then(|it| it.to_str().ok()).and_then(|text| {
+        (text.split(' ')).find_map(|it| it.strip_prefix("quoin_quota_used_bytes=")?.parse().ok())
+    });
+    used.unwrap_or(status.get_ref().db_size)
+}
+
 /// Writes up to 3 MiB a second while the member reports less than 96 % of its quota.
 async fn fill(member: Channel) {
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
@@ -241,7 +250,7 @@ async fn fill(member: Channel) {
     loop {
         ticks.tick().await;
         let status = maintenance.status(StatusRequest {}).await;
-        if status.is_ok_and(|status| status.get_ref().db_size < QUOTA_BYTES / 100 * 96) {
+        if status.is_ok_and(|status| used_bytes(&status) < QUOTA_BYTES / 100 * 96) {
             let mut value = vec![0; 64 << 10];
             rand::fill(value.as_mut_slice());
             let put = PutRequest {
