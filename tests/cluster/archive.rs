@@ -3,8 +3,10 @@
 use std::{fs, path::PathBuf, process::Command, sync::Arc};
 
 use quoin_archive::{Storage, storage};
-use quoin_offline::archive::{Catalog, Fault};
-use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest};
+use quoin_offline::archive::{Catalog, Fault, Role};
+use quoin_proto::etcdserverpb::{
+    CompactionRequest, MoveLeaderRequest, PutRequest, maintenance_client::MaintenanceClient,
+};
 use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{archive::Disaster, http, wait};
 use tempfile::TempDir;
@@ -353,33 +355,62 @@ async fn the_leader_uploads_a_deleted_segment_again() {
     .unwrap();
 }
 
+/// Makes the leader count a revision twice, and returns it.
+async fn corrupt_leader(cluster: &Cluster) -> usize {
+    let leader = cluster.wait_leader().await.unwrap();
+    let port = cluster.member(leader).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    put(cluster, (leader + 1) % 3, "key", "diverges").await;
+    leader
+}
+
+async fn wait_distrusted_and_left(place: &Place) {
+    let is_left = wait::until("a new timeline", wait::DEADLINE, async || {
+        let seen = Vec::from_iter(
+            place
+                .catalogs()
+                .iter()
+                .map(|it| (it.is_distrusted, it.role)),
+        );
+        match seen[..] {
+            [(true, Role::Former(_)), (false, Role::Owner)] => Ok(()),
+            _ => Err(format!("{seen:?}")),
+        }
+    });
+    is_left.await.unwrap();
+}
+
 #[tokio::test]
 async fn the_timeline_of_a_corrupt_leader_is_marked_and_left() {
     let place = Place::new();
     let cluster = place
         .cluster(3, &[CALM[0], "--state-digest-interval=200ms"])
         .await;
-    let leader = cluster.wait_leader().await.unwrap();
-    let port = cluster.member(leader).unwrap().client_port;
-    http::send(
-        port,
-        "PUT",
-        "/debug/failpoints/mvcc-revision-counted-twice",
-        "1*on",
-    )
-    .await
-    .unwrap();
-    put(&cluster, (leader + 1) % 3, "key", "diverges").await;
-    let is_left = || {
-        place
-            .catalogs()
-            .iter()
-            .map(|it| it.is_distrusted)
-            .eq([true, false])
-    };
-    wait::until_true("a new timeline", wait::DEADLINE, is_left)
+    corrupt_leader(&cluster).await;
+    wait_distrusted_and_left(&place).await;
+}
+
+#[tokio::test]
+async fn the_upload_of_a_corrupt_leader_is_no_fork_for_a_successor_that_sees_it_first() {
+    let place = Place::new();
+    let cluster = place
+        .cluster(3, &[CALM[0], "--state-digest-interval=0"])
+        .await;
+    let leader = corrupt_leader(&cluster).await;
+    wait_metric(&cluster, "quoin_archive_revision", 3).await;
+    let target_id = cluster
+        .status((leader + 1) % 3)
+        .await
+        .unwrap()
+        .header
+        .unwrap()
+        .member_id;
+    MaintenanceClient::new(cluster.channel(leader).unwrap())
+        .move_leader(MoveLeaderRequest { target_id })
         .await
         .unwrap();
+    wait_distrusted_and_left(&place).await;
 }
 
 #[tokio::test]

@@ -20,13 +20,16 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     } = worker;
     let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
     let (mark, revision) = (member.mark(), member.store.revision());
-    let beginning = match (&*mark.timeline, &*mark.distrusted) {
-        ("", "") => Beginning::First,
-        ("", distrusted) => Beginning::Sequel(Parent {
-            timeline: distrusted.to_owned(),
+    let after_distrusted = |id: &str| {
+        Beginning::Sequel(Parent {
+            timeline: id.to_owned(),
             revision,
             index: None,
-        }),
+        })
+    };
+    let beginning = match (&*mark.timeline, &*mark.distrusted) {
+        ("", "") => Beginning::First,
+        ("", distrusted) => after_distrusted(distrusted),
         (id, _) => {
             let (timeline, archived) = (open(id), mark.archived);
             let survey = worker
@@ -39,6 +42,12 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                 .run(move |worker| Ok((has_forked(&worker, &timeline, &survey)?, survey)))
                 .await?
             {
+                // The writer's quarantine would come too late to mark a timeline that has ended.
+                (true, _) if has_writer_diverged(worker) => {
+                    let timeline = open(id);
+                    worker.run(move |_| Ok(timeline.distrust()?)).await?;
+                    after_distrusted(id)
+                }
                 (true, _) => Beginning::Fork(Parent::up_to(id, archived.unwrap_or_default())),
                 _ if archive.must_branch.load(Ordering::Relaxed) => {
                     // Not the store's revision, which a bump has moved past the parent's writes.
@@ -83,6 +92,19 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         ),
     }
     Ok((open(&id), Survey::default()))
+}
+
+/// Whether an earlier leader has made more revisions of the same log than this member did. A copy
+/// of the cluster cannot cause that, since its intents are not in this log.
+fn has_writer_diverged(worker: &Worker) -> bool {
+    let member = &worker.member;
+    let (mark, lineage) = (member.mark(), member.lineage().unwrap_or_default());
+    let inherited = lineage.epochs().iter().rev().find_map(|it| it.end);
+    let inherited = inherited.map_or_else(|| member.store.revision(), |end| end.revision);
+    mark.intended.is_some_and(|it| it.revision > inherited)
+        // Else the intent may be of this term, or of a later one.
+        && mark.writers.first() != Some(&member.member_id)
+        && member.leader.borrow().term == worker.term
 }
 
 /// Whether another history has written to the timeline. Blocks.
