@@ -37,6 +37,8 @@ pub(super) struct Plan {
     resume_bytes: u64,
     /// A full store also gets another after so many looks, because a deletion hardly adds to it.
     resume_looks: usize,
+    /// The least size that this process has seen. It does not know the rounds of the last one.
+    least_bytes: u64,
 }
 
 impl Plan {
@@ -47,6 +49,7 @@ impl Plan {
             samples: VecDeque::new(),
             resume_bytes: 0,
             resume_looks: 0,
+            least_bytes: u64::MAX,
         }
     }
 
@@ -54,6 +57,7 @@ impl Plan {
         self.samples.truncate(KEPT_LOOKS);
         self.samples.push_front(sample);
         self.resume_looks = self.resume_looks.saturating_sub(1);
+        self.least_bytes = self.least_bytes.min(sample.used_bytes);
         self.resume_bytes = self
             .resume_bytes
             .min(sample.used_bytes + self.percent_bytes);
@@ -91,7 +95,8 @@ impl Plan {
         }
         // A store that refuses writes grows no further.
         // A round that is repeated without growth may free nothing, so it is not worth a gap.
-        let is_pressed = percent >= HOLD_PERCENT_MAX && (is_stuck || !is_repeated);
+        let has_grown = !is_repeated && now.used_bytes >= self.least_bytes + self.percent_bytes;
+        let is_pressed = percent >= HOLD_PERCENT_MAX && (is_stuck || has_grown);
         if !is_pressed && !self.lasts(KEPT_LOOKS, |it| it.is_refusing) {
             target = target.min(held);
         }
@@ -137,11 +142,18 @@ mod tests {
 
     #[test]
     fn a_fuller_store_gives_up_more() {
-        let targets = |held| [79, 80, 90, 95].map(|it| plan(|_| it, false).target(200, held));
+        let grown_to = |bytes| plan(|revision| bytes - u64::from(revision == 1), false);
+        let targets = |held| [79, 80, 90, 95].map(|it| grown_to(it).target(200, held));
         assert_eq!(targets(i64::MAX), [None, Some(600), Some(960), Some(960)]);
         assert_eq!(targets(300), [None, Some(300), Some(300), Some(960)]);
         assert_eq!(targets(200), [None, None, None, Some(960)]);
         assert_eq!(plan(|_| 92, true).target(200, 200), Some(960));
+    }
+
+    #[test]
+    fn a_restart_at_a_full_store_is_no_reason_for_a_gap() {
+        assert_eq!(plan(|_| 97, false).target(200, 300), Some(300));
+        assert_eq!(plan(|_| 97, true).target(200, 300), Some(960));
     }
 
     #[test]
