@@ -217,7 +217,13 @@ async fn a_standby_seeds_on_a_small_volume_which_stands_in_the_way_of_a_cutover(
 
 fn is_paused(standby: &Cluster) -> bool {
     let (_, output) = ctl(standby, "move status");
-    output.contains("replication is paused") && output.contains("enlarge the full volumes")
+    let is_paused = output.contains("replication is paused");
+    assert_eq!(
+        is_paused,
+        output.contains("enlarge the full volumes"),
+        "{output}"
+    );
+    is_paused
 }
 
 /// Writes more than the standby's volume holds, to the key that `key_of` names.

@@ -124,8 +124,8 @@ mod tests {
             (6000, "1e12", "fits"),
             (6000, "NaN", "fits"),
             (7000, "1e12", "--manage-space leaves 1000"),
-            (6000, "1e8", "needs 2064 bytes"),
-            (6000, "1e7", "has 10000000 free"),
+            (6000, "16782409", "needs 2064 bytes"),
+            (6000, "16782408", "its log need 16782408 bytes"),
         ] {
             let metrics = Metrics(format!(
                 "quoin_space_compactions_total 0\n\
