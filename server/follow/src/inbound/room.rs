@@ -36,7 +36,7 @@ impl Drop for Waiting<'_> {
 pub(super) async fn is_lacking_for(session: &Session, changes: &[Change]) -> Result<bool> {
     let is_put =
         |it: &Change| matches!(&it.effect, Some(Effect::Record(it)) if !record::is_tombstone(it));
-    Ok(is_lacking(session).await? && changes.iter().any(is_put))
+    Ok(changes.iter().any(is_put) && is_lacking(session).await?)
 }
 
 async fn is_lacking(session: &Session) -> Result<bool> {

@@ -49,11 +49,16 @@ pub(super) async fn load(
             image.revision
         )));
     }
-    let (backend, shared) = (session.backend.clone(), Arc::clone(&snapshot));
-    blocking::spawn(move || shared.check_room(&backend)).await??;
     let activity = session.begin("loading the snapshot");
     let (view, shared) = (session.store.read(), Arc::clone(&snapshot));
-    let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;
+    let backend = session.backend.clone();
+    let prepare = move || {
+        let tombstones = superseded::tombstones(&view, &shared)?;
+        shared
+            .check_room(&backend, &tombstones)
+            .map(|()| tombstones)
+    };
+    let tombstones = blocking::spawn(prepare).await??;
     let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
     if is_seed && session.mark().phase() != MovePhase::Seeding {
         if session.phase() == MovePhase::Following {

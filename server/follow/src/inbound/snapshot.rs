@@ -13,7 +13,7 @@ use quoin_state::moving::Rows;
 use quoin_store::backend::{Backend, Table};
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image};
-use quoin_store::mvcc::record;
+use quoin_store::mvcc::{change_set::Change, record};
 use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
@@ -135,14 +135,17 @@ impl Snapshot {
         .await?
     }
 
-    /// Fails if the volume cannot take the records after the store's revision. Blocks.
-    pub(super) fn check_room(&self, backend: &Backend) -> Result<()> {
+    /// Fails if the volume cannot take `tombstones`, and the records after the store's revision.
+    /// Blocks.
+    pub(super) fn check_room(&self, backend: &Backend, tombstones: &[Change]) -> Result<()> {
+        let deleted_bytes: u64 = tombstones.iter().map(|it| it.encoded_len() as u64).sum();
         let free_bytes = backend.available_bytes().unwrap_or(u64::MAX);
         // The files hold each key twice, and so would its tombstone. The snapshot's own space,
         // which is free afterwards, covers one of those two.
         let needed = |bytes: u64, key_bytes: u64| {
-            let log_bytes = bytes.min(self.reserve_bytes);
-            bytes + 2 * key_bytes + log_bytes + backend.checkpoint_room_bytes(bytes + key_bytes)
+            let log_bytes = (bytes + deleted_bytes).min(self.reserve_bytes);
+            let file_bytes = bytes + key_bytes + 2 * deleted_bytes;
+            file_bytes + key_bytes + log_bytes + backend.checkpoint_room_bytes(file_bytes)
         };
         if needed(self.bytes, self.bytes) <= free_bytes {
             return Ok(());
