@@ -9,6 +9,7 @@ mod dial;
 mod etcd;
 mod grpc;
 mod network;
+mod pages;
 mod schemes;
 mod source;
 mod stream;

@@ -2,40 +2,37 @@
 
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::task::{Context, Poll};
-use std::{io, io::Read, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::Bytes;
-use flate2::read::GzDecoder;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HOST};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::BodyExt;
 use quoin_base::config::{FollowConfig, Url};
 use quoin_follow::{
     CLIENT_VERSION, Call, Congestion, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError,
 };
 use quoin_tls::{Connector, Credentials, Identity, LoadError, Settings};
-use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{body::Body, metadata::AsciiMetadataValue};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-use super::{grpc::GrpcConnector, stream::Socket};
+use super::{grpc::GrpcConnector, pages::Pages, stream::Socket};
 
 /// etcd closes a connection that pings more often than every 5 s.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// A stream that is not read must leave the connection's window open for the others.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * STREAM_WINDOW_BYTES;
-/// With `--metrics=extensive`, etcd's have about 300 KB.
-const METRICS_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct SourceDialer {
     urls: Vec<Url>,
     grpc: Connector,
     http: Connector,
+    /// One for each of `urls`.
+    pages: Vec<Pages>,
 }
 
 #[derive(Debug)]
@@ -64,6 +61,7 @@ impl SourceDialer {
             urls: config.endpoints.clone(),
             grpc: credentials.connector(&["h2"]),
             http: credentials.connector(&["http/1.1"]),
+            pages: Vec::from_iter(config.endpoints.iter().map(|_| Pages::default())),
         }
     }
 
@@ -79,42 +77,11 @@ impl SourceDialer {
         )
     }
 
-    async fn get(&self, endpoint: usize, path: &str) -> Result<Bytes, tonic::codegen::StdError> {
-        let (mut connector, host) = self.connector(endpoint, &self.http);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(connector.call(Uri::default()).await?).await?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        // In the rollback window, plain metrics would take 1 Mbit/s for each member.
-        let request = http::Request::get(path)
-            .header(HOST, host)
-            .header(ACCEPT_ENCODING, "gzip");
-        let response = sender
-            .send_request(request.body(Empty::<Bytes>::new())?)
-            .await?;
-        if !response.status().is_success() {
-            return Err(format!("{path} answers {}", response.status()).into());
-        }
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, METRICS_BYTES_MAX)
-            .collect()
-            .await?
-            .to_bytes();
-        match head.headers.get(CONTENT_ENCODING) {
-            Some(encoding) if encoding == "gzip" => Ok(decompress(&body)?),
-            _ => Ok(body),
-        }
+    fn get(&self, endpoint: usize, path: &'static str) -> BoxFuture<'_, io::Result<Bytes>> {
+        let (connector, host) = self.connector(endpoint, &self.http);
+        let body = self.pages[endpoint].get(connector, host, path);
+        body.map(|body| body.map_err(io::Error::other)).boxed()
     }
-}
-
-fn decompress(body: &[u8]) -> io::Result<Bytes> {
-    let mut plain = Vec::new();
-    let mut limited = GzDecoder::new(body).take(METRICS_BYTES_MAX as u64 + 1);
-    if limited.read_to_end(&mut plain)? > METRICS_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "the answer has more than {METRICS_BYTES_MAX} bytes"
-        )));
-    }
-    Ok(plain.into())
 }
 
 impl Dial for SourceDialer {
@@ -167,13 +134,11 @@ impl Dial for SourceDialer {
     }
 
     fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        let body = self.get(endpoint, "/metrics");
-        body.map(|body| body.map_err(io::Error::other)).boxed()
+        self.get(endpoint, "/metrics")
     }
 
     fn v2_keys(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        let body = self.get(endpoint, "/v2/keys");
-        body.map(|body| body.map_err(io::Error::other)).boxed()
+        self.get(endpoint, "/v2/keys")
     }
 }
 
@@ -287,18 +252,5 @@ mod tests {
             sent.await.unwrap().unwrap_err().kind(),
             io::ErrorKind::TimedOut
         );
-    }
-
-    #[test]
-    fn compressed_metrics_have_the_limit_of_plain_ones() {
-        for (bytes, fits) in [(METRICS_BYTES_MAX, true), (METRICS_BYTES_MAX + 1, false)] {
-            let (plain, mut body) = (io::repeat(b'#').take(bytes as u64), Vec::new());
-            let mut encoder = flate2::read::GzEncoder::new(plain, flate2::Compression::fast());
-            encoder.read_to_end(&mut body).unwrap();
-            assert_eq!(
-                decompress(&body).ok().map(|it| it.len()),
-                fits.then_some(bytes)
-            );
-        }
     }
 }
