@@ -2,7 +2,9 @@
 
 use std::{fs, time::Duration};
 
-use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest};
+use quoin_proto::etcdserverpb::{
+    CompactionRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
+};
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, moving, wait};
@@ -112,6 +114,38 @@ async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
             break;
         }
     }
+    delete_junk_and_write_again(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_full_small_volume_without_the_log_has_room_to_delete_many_short_keys() {
+    let log = tempfile::tempdir().unwrap();
+    let flag = format!("--wal-dir={}", log.path().display());
+    let Some(cluster) = on_a_small_volume(Options::new(1).flags([flag])).await else {
+        return;
+    };
+    let (mut kv, value) = (cluster.kv(0).unwrap(), "v".repeat(100));
+    let put = |number: u64| RequestOp {
+        request: Some(Request::RequestPut(crate::support::put_request(
+            &format!("junk/{number:09}/{}", "x".repeat(185)),
+            &value,
+        ))),
+    };
+    for first in (0..).step_by(128) {
+        let request = TxnRequest {
+            success: (first..first + 128).map(put).collect(),
+            ..TxnRequest::default()
+        };
+        if let Err(refusal) = kv.txn(request).await {
+            assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+            break;
+        }
+    }
+    delete_junk_and_write_again(&cluster).await;
+}
+
+async fn delete_junk_and_write_again(cluster: &Cluster) {
+    let mut kv = cluster.kv(0).unwrap();
     let run = |line: &str| {
         let line = format!(
             "--endpoints={} --command-timeout=60s {line}",
@@ -124,7 +158,7 @@ async fn a_full_small_volume_has_room_to_delete_its_long_keys() {
     run("defrag");
     run(&format!(
         "compaction --physical {}",
-        revision(&cluster, 0).await
+        revision(cluster, 0).await
     ));
     let taken = wait::until("a write is taken again", LIMIT, async || {
         run("alarm disarm");

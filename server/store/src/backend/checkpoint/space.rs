@@ -151,8 +151,7 @@ impl Space {
 
     /// Whether the store's own files take all that the volume can hold of them, and `excess_bytes`.
     pub(crate) fn fills_volume(&self, hot_bytes: u64, excess_bytes: u64) -> bool {
-        let sizes = self.live_sizes(hot_bytes);
-        let bytes = sizes.allocated_bytes.max(self.with_tombstones(sizes));
+        let bytes = self.with_tombstones(self.live_sizes(hot_bytes));
         (1..=bytes.saturating_sub(excess_bytes))
             .contains(&self.capacity_bytes.load(Ordering::Relaxed))
     }
@@ -162,9 +161,10 @@ impl Space {
         self.sizes(hot_bytes.saturating_sub(self.dead_hot_bytes.load(Ordering::Relaxed)))
     }
 
-    /// What is in use after all keys were deleted, and before a compaction.
+    /// What the files take after all keys were deleted, and before a compaction. A checkpoint does
+    /// not count on their slack, which is a quarter of short keys.
     fn with_tombstones(&self, sizes: Sizes) -> u64 {
-        sizes.in_use_bytes + self.deletion_bytes()
+        sizes.allocated_bytes + self.deletion_bytes()
     }
 
     /// What deleting all keys adds to the files at most.
