@@ -5,7 +5,8 @@ use std::{fs, path::PathBuf, process::Command, sync::Arc};
 use quoin_archive::{Storage, storage};
 use quoin_offline::archive::{Catalog, Fault, Role};
 use quoin_proto::etcdserverpb::{
-    CompactionRequest, MoveLeaderRequest, PutRequest, maintenance_client::MaintenanceClient,
+    AlarmRequest, AlarmType, CompactionRequest, MoveLeaderRequest, PutRequest,
+    alarm_request::AlarmAction, maintenance_client::MaintenanceClient,
 };
 use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{archive::Disaster, http, wait};
@@ -388,6 +389,44 @@ async fn the_timeline_of_a_corrupt_leader_is_marked_and_left() {
         .cluster(3, &[CALM[0], "--state-digest-interval=200ms"])
         .await;
     corrupt_leader(&cluster).await;
+    wait_distrusted_and_left(&place).await;
+}
+
+#[tokio::test]
+async fn the_members_compare_what_a_leader_uploads_without_waiting_for_the_interval() {
+    let place = Place::new();
+    let cluster = place
+        .cluster(3, &[CALM[0], "--state-digest-interval=1h"])
+        .await;
+    corrupt_leader(&cluster).await;
+    wait_distrusted_and_left(&place).await;
+}
+
+#[tokio::test]
+async fn a_timeline_is_left_after_a_tie_that_a_restart_has_ended() {
+    let place = Place::new();
+    let mut cluster = place.cluster(1, &[]).await;
+    let set_tie = async |cluster: &Cluster, action: AlarmAction| {
+        let request = AlarmRequest {
+            action: action.into(),
+            member_id: 0,
+            alarm: AlarmType::Corrupt.into(),
+        };
+        let mut client = MaintenanceClient::new(cluster.channel(0).unwrap());
+        let set = wait::until("the alarm", wait::DEADLINE, async || {
+            client.alarm(request).await.map_err(|it| it.to_string())
+        });
+        set.await.unwrap();
+    };
+    set_tie(&cluster, AlarmAction::Activate).await;
+    wait::until_true("the mark", wait::DEADLINE, || {
+        place.catalogs()[0].is_distrusted
+    })
+    .await
+    .unwrap();
+    cluster.kill(0).unwrap();
+    cluster.start_all().unwrap();
+    set_tie(&cluster, AlarmAction::Deactivate).await;
     wait_distrusted_and_left(&place).await;
 }
 

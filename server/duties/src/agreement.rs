@@ -209,7 +209,29 @@ impl AgreementDuty {
             self.act(subject, finding).await;
             if is_own {
                 // The others may be of a state that was repaired meanwhile.
-                break;
+                return;
+            }
+        }
+        if self.node.status().leader == Some(self.member_id) {
+            self.enforce().await;
+        }
+    }
+
+    /// The leader quarantines a member that was outvoted, also one that has been removed since:
+    /// that ends a timeline to which it has uploaded. No repair would clear its alarm.
+    async fn enforce(&self) {
+        if let Some((member_id, index)) = self.agreement.outvoted(self.member_id) {
+            let request = QuarantineCommand { member_id, index };
+            self.propose(Request::Quarantine(request)).await;
+        }
+        for alarm in self.alarms.list(AlarmType::Corrupt as i32) {
+            if !self
+                .node
+                .membership()
+                .iter()
+                .any(|it| it.id == alarm.member_id)
+            {
+                self.withdraw(alarm.member_id).await;
             }
         }
     }
@@ -251,9 +273,8 @@ impl AgreementDuty {
                     index,
                     "the state of a member differs from the quorum's; run 'quoinctl member repair'"
                 );
-                if leads && !self.alarms.is_corrupt(member_id) {
-                    let request = QuarantineCommand { member_id, index };
-                    self.propose(Request::Quarantine(request)).await;
+                if self.alarms.is_corrupt(member_id) {
+                    self.agreement.note_quarantine(member_id);
                 }
             }
             Finding::Undecided { index } => {
@@ -286,7 +307,7 @@ impl AgreementDuty {
         let index = self.node.status().applied_index;
         if !self.take_leave(index).await {
             self.remember_damage(true).await;
-            self.withdraw().await;
+            self.withdraw(self.member_id).await;
             return;
         }
         self.enter(Divergence {
@@ -343,12 +364,12 @@ impl AgreementDuty {
         leader.is_some_and(|id| id != self.member_id && !self.alarms.is_corrupt(id))
     }
 
-    /// Takes back that this member is out of service.
-    async fn withdraw(&self) {
-        if self.alarms.quarantined_since(self.member_id).is_some() {
+    /// Takes back that a member is out of service.
+    async fn withdraw(&self, member_id: u64) {
+        if self.alarms.quarantined_since(member_id).is_some() {
             let clear = AlarmRequest {
                 action: AlarmAction::Deactivate as i32,
-                member_id: self.member_id,
+                member_id,
                 alarm: AlarmType::Corrupt as i32,
             };
             self.propose(Request::Alarm(clear)).await;

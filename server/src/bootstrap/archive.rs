@@ -133,6 +133,7 @@ pub(super) fn prepare(
     if is_managed {
         archive.sites = super::managed::restore_flags::sites(config);
     }
+    archive.is_compared = !config.state_digest_interval.is_zero();
     archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {
         tracing::warn!(

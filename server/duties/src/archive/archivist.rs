@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use quoin_base::budget::Client;
 use quoin_failpoint::planted;
+use quoin_state::agreement::Subject;
 use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::replica::Replica;
@@ -50,6 +51,23 @@ impl Archivist {
                 self.lineage().is_none() || Some(point.position) > self.mark().archived
             }
         })
+    }
+
+    /// Puts this member's digest into the log. So the others can still outvote a wrong state that
+    /// it uploads just before it is lost.
+    pub(super) async fn show_digest(&self) -> Result<(), Error> {
+        if self.node.membership().len() > 1
+            && let Some(own) = self.agreement.own(self.member_id)
+        {
+            let request = own.to_request(Subject::Digest);
+            self.proposer.propose(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the members' states differ and no majority agrees, so that any writer may be wrong.
+    pub(super) fn is_tied(&self) -> bool {
+        self.alarms.is_corrupt(0)
     }
 
     /// Commits `step` from any member, in the current term and timeline.

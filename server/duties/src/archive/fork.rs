@@ -32,8 +32,13 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         ("", distrusted) => after_distrusted(distrusted),
         (id, _) => {
             let (timeline, archived) = (open(id), mark.archived);
-            let survey = worker
-                .run(move |_| Ok(Survey::take(&timeline, archived)?))
+            let (survey, is_distrusted) = worker
+                .run(move |_| {
+                    Ok((
+                        Survey::take(&timeline, archived)?,
+                        timeline.is_distrusted()?,
+                    ))
+                })
                 .await?;
             // A deposed leader must apply its successor's entries before it judges their objects.
             member.gate.pass().await?;
@@ -49,6 +54,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                     after_distrusted(id)
                 }
                 (true, _) => Beginning::Fork(Parent::up_to(id, archived.unwrap_or_default())),
+                _ if is_distrusted && !member.is_tied() => after_distrusted(id),
                 _ if archive.must_branch.load(Ordering::Relaxed) => {
                     // Not the store's revision, which a bump has moved past the parent's writes.
                     Beginning::Sequel(Parent::up_to(

@@ -39,6 +39,8 @@ struct Rounds<'a> {
     next_survey: Instant,
     /// The chain that the last failed round has dropped.
     dropped: Option<Chain>,
+    /// The timeline that was current at the last tie between the members, until that has ended.
+    tied_timeline: Option<String>,
 }
 
 /// Runs until dropped.
@@ -49,6 +51,7 @@ pub(super) async fn run(worker: &Worker) {
         is_first_survey: true,
         next_survey: Instant::now(),
         dropped: None,
+        tied_timeline: None,
     };
     let (mut backoff, mut logged) = (RETRIES, None::<Instant>);
     loop {
@@ -97,6 +100,7 @@ impl Rounds<'_> {
     async fn round(&mut self) -> Result<bool, Error> {
         let unconfirmed_since = &self.worker.archive.unconfirmed_since;
         unconfirmed_since.lock().get_or_insert_with(Instant::now);
+        self.distrust_at_tie().await?;
         let mut chain = self.checked_chain().await?;
         // The lag counts from the mark, so it misses lost segments that cannot be uploaded again.
         if Some(chain.last.to) >= self.worker.member.mark().archived {
@@ -127,6 +131,31 @@ impl Rounds<'_> {
         self.record_progress().await?;
         *unconfirmed_since.lock() = None;
         Ok(is_caught_up)
+    }
+
+    /// An operator ends a tie without naming the wrong member, and may restart all. So the storage
+    /// remembers it, and the first survey after it leaves the timeline.
+    async fn distrust_at_tie(&mut self) -> Result<(), Error> {
+        let Worker {
+            member, archive, ..
+        } = self.worker;
+        let is_tied = member.is_tied();
+        if is_tied {
+            self.tied_timeline = Some(member.mark().timeline).filter(|id| !id.is_empty());
+        }
+        let Some(id) = &self.tied_timeline else {
+            return Ok(());
+        };
+        let timeline = Timeline::new(Arc::clone(&archive.target.storage), id);
+        let distrust = move |_| match timeline.is_distrusted()? {
+            true => Ok(()),
+            false => Ok(timeline.distrust()?),
+        };
+        self.worker.run(distrust).await?;
+        if !is_tied {
+            (self.tied_timeline, self.next_survey) = (None, Instant::now());
+        }
+        Ok(())
     }
 
     async fn checked_chain(&mut self) -> Result<Chain, Error> {

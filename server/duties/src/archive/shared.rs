@@ -63,6 +63,8 @@ pub struct Archive {
     pub sites: Vec<u64>,
     /// This member's flags keep it from restoring itself.
     pub cannot_restore: bool,
+    /// `--state-digest-interval` is not 0, so the members also compare what a leader uploads.
+    pub is_compared: bool,
 }
 
 impl Archive {
@@ -85,6 +87,7 @@ impl Archive {
             peer_urls,
             sites: Vec::new(),
             cannot_restore: false,
+            is_compared: false,
         }
     }
 

@@ -118,6 +118,9 @@ impl Worker {
         timeline: &Timeline,
         end: Position,
     ) -> Result<Option<EpochId>, Error> {
+        if self.archive.is_compared {
+            self.member.show_digest().await?;
+        }
         self.member
             .commit(self.term, timeline.id(), ArchiveStep::Intend(end))
             .await?;

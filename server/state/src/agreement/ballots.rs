@@ -67,6 +67,8 @@ struct Ballot {
     right: Option<u128>,
     /// Members told of as dissenting.
     reported: BTreeSet<u64>,
+    /// Members that have been in quarantine since it opened, and may be repaired by now.
+    quarantined: BTreeSet<u64>,
     is_reported_undecided: bool,
 }
 
@@ -86,6 +88,7 @@ impl Ballots {
             disputed: None,
             right: None,
             reported: BTreeSet::new(),
+            quarantined: BTreeSet::new(),
             is_reported_undecided: false,
         });
         if ballot.base == vote.base {
@@ -117,6 +120,20 @@ impl Ballots {
         };
         ballot.own = Some(own);
         ballot.look_for_dispute(now)
+    }
+
+    pub(super) fn note_quarantine(&mut self, member_id: u64) {
+        for ballot in self.ballots.values_mut() {
+            ballot.quarantined.insert(member_id);
+        }
+    }
+
+    /// The members that a majority has outvoted and that nobody has quarantined, with the index.
+    pub(super) fn outvoted(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.ballots.iter().flat_map(|(index, ballot)| {
+            let left = ballot.reported.difference(&ballot.quarantined);
+            left.map(|member_id| (*member_id, *index))
+        })
     }
 
     /// What is to be done about disputes, each thing once; but to say what this member has
@@ -278,6 +295,23 @@ mod tests {
             member_id,
             index: 5,
         }
+    }
+
+    #[test]
+    fn a_member_stays_outvoted_for_the_next_leader_until_it_is_quarantined() {
+        let (mut ballots, now) = (Ballots::default(), Instant::now());
+        for vote in [vote(1, 8), vote(2, 9), vote(3, 9)] {
+            ballots.hear(vote, Some(9), now);
+        }
+        for expected in [vec![dissents(1)], vec![]] {
+            assert_eq!(
+                ballots.review(2, &voters(3), false, now, PATIENCE),
+                expected
+            );
+            assert_eq!(Vec::from_iter(ballots.outvoted()), [(1, 5)]);
+        }
+        ballots.note_quarantine(1);
+        assert_eq!(ballots.outvoted().count(), 0);
     }
 
     #[test]

@@ -292,6 +292,24 @@ impl Agreement {
         digests.chain(hashes).collect()
     }
 
+    /// Ends what [`Self::outvoted`] says of this member so far.
+    pub fn note_quarantine(&self, member_id: u64) {
+        let mut state = self.inner.state.lock();
+        state.ballots.note_quarantine(member_id);
+        state.hash_ballots.note_quarantine(member_id);
+    }
+
+    /// Another member that [`Self::review`] has found to dissent and nobody has quarantined, and
+    /// the index. It stays, because the leader of that moment may be the one that is wrong.
+    pub fn outvoted(&self, own_id: u64) -> Option<(u64, u64)> {
+        let state = self.inner.state.lock();
+        let mut all = state
+            .ballots
+            .outvoted()
+            .chain(state.hash_ballots.outvoted());
+        all.find(|(member_id, _)| *member_id != own_id)
+    }
+
     /// What this member would say now.
     pub fn own(&self, member_id: u64) -> Option<Vote> {
         let (index, digest) = self.inner.state.lock().ring.newest()?;

@@ -441,6 +441,7 @@ impl Applier {
             alarm: AlarmType::Corrupt as i32,
         };
         let alarms = &self.state.alarms;
+        self.state.agreement.note_quarantine(request.member_id);
         if let Some(value) = alarms.quarantine(request.member_id, request.index) {
             let key = alarm::row_key(&subject);
             context.tx.put_row(Table::Alarm, &key, &value);
