@@ -162,9 +162,9 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
         }
         _ if local.has_diverged() => {
             "the source may have lost writes that only this cluster has. If no client has written \
-             there since, and it is not itself the standby of a running primary, keep this copy \
-             with `quoinctl move promote`. Otherwise that would lose \
-             their writes: save this cluster's snapshot, point the clients at the source, and \
+             there since, none of its members was corrupt, and it is not itself the standby of a \
+             running primary, keep this copy with `quoinctl move promote`. Otherwise that would \
+             lose their writes: save this cluster's snapshot, point the clients at the source, and \
              start this cluster again from empty data directories, with a new --archive if any"
         }
         (Seeding, _) if !has_problem || old_copy::whole_revision(local).is_none() => {
