@@ -48,8 +48,12 @@ pub const FOLLOWED_KEY: &str = "quoin-followed";
 
 /// The metadata key under which a reply to `Ancestry.Check` tells from which timelines a cluster
 /// was restored or recovered, nearest first. Each has the form of [`FOLLOWED_KEY`], and commas
-/// separate them. If the nearest source had no timeline, its id is `-`.
+/// separate them.
 pub const SOURCES_KEY: &str = "quoin-sources";
+
+/// Under [`FOLLOWED_KEY`] and [`SOURCES_KEY`], the nearest source if it had no timeline.
+#[doc(hidden)]
+pub const NAMELESS_SOURCE: &str = "- 0.0.0";
 
 /// The metadata key under which a reply to `Maintenance.Status` repeats the member's metrics of its
 /// quota and volumes, as `name=value` separated by spaces. Its port may serve no `/metrics`.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
 use prost::Message;
 use quoin_base::error_chain::error_chain;
+use quoin_proto::NAMELESS_SOURCE;
 use quoin_proto::quoinapipb::{
     AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
     MoveStatusResponse,
@@ -135,10 +136,13 @@ impl Mover {
             .then(|| Note::SourceEpoch.encode(local, ""))
     }
 
-    /// The value of [`quoin_proto::FOLLOWED_KEY`]; `None` unless the source had an archive.
+    /// The value of [`quoin_proto::FOLLOWED_KEY`]; `None` if the cluster has never followed.
     pub fn followed(&self) -> Option<String> {
         let local = &self.local;
-        let timeline = Some(Note::SourceTimeline.read(local)).filter(|it| !it.is_empty())?;
+        let timeline = Note::SourceTimeline.read(local);
+        if timeline.is_empty() {
+            return (local.mark().source.cluster_id != 0).then(|| NAMELESS_SOURCE.to_owned());
+        }
         let epoch = Note::SourceEpoch.read_despite_cuts(local);
         let epoch = epoch.as_deref().filter(|it| !it.is_empty());
         let revision = match local.mark().follows() {

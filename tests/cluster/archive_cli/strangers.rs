@@ -74,6 +74,23 @@ async fn a_cluster_without_an_archive_takes_only_a_predecessors() {
 }
 
 #[tokio::test]
+async fn neither_a_standby_nor_a_bumped_copy_passes_for_a_new_cluster() {
+    let earlier = Site::start(Options::new(1)).await;
+    earlier.write(&["put /a strange"]).await;
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    earlier.run_at(&primary.url(0), "put /a own", 0);
+    earlier.run_at(&primary.url(0), "snapshot save own.db", 0);
+    let standby = moving::start_follower(Options::new(1), &primary.urls()).await;
+    let standby = standby.unwrap();
+    earlier.run_at(&standby.url(0), "move cut --yes --force --max-pause=20s", 0);
+    for cluster in [standby, restored(&earlier, "own.db").await] {
+        let line = "diff /a --from=latest --archive=archive";
+        let (_, errors) = earlier.run_at(&cluster.url(0), line, 1);
+        assert!(errors.contains(REFUSAL), "{errors}");
+    }
+}
+
+#[tokio::test]
 async fn the_later_state_of_a_clone_is_not_the_past_of_its_original() {
     let mut own = Site::start(Options::new(1)).await;
     own.write(&["put /a shared"]).await;
@@ -168,6 +185,16 @@ async fn a_discarded_revision_is_refused_if_a_copy_without_a_bump_has_reused_its
     site.says("diff /a --from=2 --archive=archive", 0, "- shared");
     site.says("diff /a --from=3 --archive=archive", 1, REFUSAL);
     site.says("diff /a --from=4 --archive=archive", 0, "- skipped");
+}
+
+#[tokio::test]
+async fn a_discarded_revision_is_refused_if_no_bump_has_passed_over_it() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put /a shared"]).await;
+    site.run_at(&site.cluster.url(0), "snapshot save old.db", 0);
+    site.write(&["put /a discarded"]).await;
+    site.restore_from("old.db", "").await;
+    site.says("diff /a --from=3 --archive=archive", 1, REFUSAL);
 }
 
 #[tokio::test]

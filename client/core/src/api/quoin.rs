@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// The timeline and the points up to which a standby has copied its source, also after its
-    /// promotion. `None` if the source had no archive, and before 0.12.15.
+    /// promotion. The timeline is `-` if the source had no archive. `None` before 0.12.15.
     ///
     /// # Errors
     /// As [`Self::check_ancestry`].

@@ -10,7 +10,7 @@ use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
 
-use super::descent::{Link, Sequel};
+use super::descent::{Handover, Link, Sequel};
 use super::error::Fault;
 use super::role::{self, Role};
 
@@ -54,8 +54,8 @@ pub struct Catalog {
     pub sequel: Option<Sequel>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
     pub follower: Option<(String, i64)>,
-    /// Up to this revision, the next timeline's cluster may have used the numbers for other writes.
-    pub reused_max: Option<i64>,
+    /// To the next timeline in the past that is read.
+    pub(super) handover: Option<Handover>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
     /// The timeline whose past is read has this one's history up to here, by recorded parents.
@@ -129,6 +129,11 @@ impl Catalog {
         }
     }
 
+    /// Whether a later timeline's cluster may have used this number, perhaps for another write.
+    pub fn may_share_number(&self, revision: i64) -> bool {
+        self.handover.is_some_and(|it| !it.skips(revision))
+    }
+
     /// The names alone, which show whether the owner has outlived the timeline.
     fn unreadable(timeline: Timeline, error: &Error) -> Result<Self, Error> {
         let (name, cause, reason) = (timeline.id().to_owned(), Cause::Storage, error_chain(error));
@@ -165,7 +170,7 @@ impl Catalog {
             has_had_standby: false,
             restored_from: None,
             sequel: None,
-            reused_max: None,
+            handover: None,
             follower: None,
             link: Link::Continued,
             inherited: None,

@@ -32,6 +32,35 @@ pub struct Sequel {
     pub revision: i64,
 }
 
+/// The revisions between a timeline and its child.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Handover {
+    /// The child has its parent's history at least up to here.
+    recorded: i64,
+    /// The child's first revision.
+    first: i64,
+}
+
+impl Handover {
+    fn to(child: &Catalog) -> Option<Self> {
+        Some(Self {
+            recorded: child.parent.as_ref()?.revision,
+            first: child.first_revision(),
+        })
+    }
+
+    /// The writes in between, which may have come before or after each bump. An unusual bump passes
+    /// for writes, which only makes a reader doubt.
+    fn unlisted_count(self) -> i64 {
+        (self.first - self.recorded).max(0) % REVISION_BUMP
+    }
+
+    /// Whether a bump has passed over `revision`, wherever those writes came.
+    pub(super) fn skips(self, revision: i64) -> bool {
+        revision < self.first && (revision - self.recorded) % REVISION_BUMP > self.unlisted_count()
+    }
+}
+
 /// The fields of a [`Catalog`] that depend on whose past is read.
 struct View {
     is_disputed: bool,
@@ -39,7 +68,7 @@ struct View {
     forked_after: Option<Position>,
     restored_from: Option<i64>,
     sequel: Option<Sequel>,
-    reused_max: Option<i64>,
+    handover: Option<Handover>,
     follower: Option<(String, i64)>,
 }
 
@@ -78,7 +107,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
             forked_after: fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default())),
             restored_from: first_restore_of(it, catalogs),
             sequel: child.and_then(|child| sequel_of(it, child)),
-            reused_max: child.and_then(|it| inherited_max(it)),
+            handover: child.and_then(|it| Handover::to(it)),
             follower: child
                 .filter(|it| it.has_followed())
                 .map(|it| (it.id().to_owned(), it.first_revision())),
@@ -90,7 +119,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         catalog.forked_after = view.forked_after;
         catalog.restored_from = view.restored_from;
         catalog.sequel = view.sequel;
-        catalog.reused_max = view.reused_max;
+        catalog.handover = view.handover;
         catalog.follower = view.follower;
     }
 }
@@ -112,23 +141,15 @@ fn may_precede(older: &Catalog, root: &Catalog) -> bool {
         && root.parent.is_none()
 }
 
-/// The last revision that the history of `child` can have reached before its bump.
-fn inherited_max(child: &Catalog) -> Option<i64> {
-    // The record is only a lower bound, and lacks the bump. An unusual bump passes for inherited
-    // writes, as do the child's own before it began its timeline. Both only make a reader doubt.
-    let recorded = child.parent.as_ref()?.revision;
-    Some(recorded + (child.first_revision() - recorded).max(0) % REVISION_BUMP)
-}
-
 fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {
-    let (recorded, inherited_max) = (child.parent.as_ref()?.revision, inherited_max(child)?);
+    let handover = Handover::to(child)?;
     let base = child
         .bases
         .first()
         .map_or(child.first_revision(), |it| it.to.revision);
-    (inherited_max > parent.end().revision).then(|| Sequel {
+    (handover.recorded + handover.unlisted_count() > parent.end().revision).then(|| Sequel {
         timeline: child.id().to_owned(),
-        revision: base.max(recorded),
+        revision: base.max(handover.recorded),
     })
 }
 
@@ -156,4 +177,26 @@ fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<Position> {
     let forks = later.filter(has_left).filter_map(|it| it.parent.as_ref());
     let own = forks.filter(|it| it.timeline == catalog.id());
     own.map(Parent::position).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_numbers_that_no_order_of_writes_and_bumps_uses_are_skipped() {
+        const B: i64 = REVISION_BUMP;
+        let asked = [2, 3, 5, 6, B + 2, B + 3, B + 5, B + 6, 2 * B + 6];
+        for (first, expected) in [
+            (3, &[][..]),
+            (1_000_003, &[]),
+            (B + 3, &[5, 6, B + 2]),
+            (B + 5, &[6, B + 2]),
+            (2 * B + 5, &[6, B + 2, B + 6]),
+        ] {
+            let handover = Handover { recorded: 3, first };
+            let skipped = Vec::from_iter(asked.into_iter().filter(|it| handover.skips(*it)));
+            assert_eq!(skipped, expected, "{first}");
+        }
+    }
 }

@@ -69,6 +69,11 @@ impl Inheritance {
         wanted.catalog.id() == self.timeline && wanted.revision == self.reached()
     }
 
+    /// Whether this source had no timeline.
+    pub fn is_nameless(&self) -> bool {
+        quoin_proto::NAMELESS_SOURCE.split(' ').next() == Some(&self.timeline)
+    }
+
     fn reached(&self) -> i64 {
         self.points.first().map_or(0, |it| it.revision)
     }

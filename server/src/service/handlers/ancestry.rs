@@ -87,7 +87,9 @@ fn sources_text(source: &Provenance) -> String {
         });
         format!("{} {}", source.timeline, Vec::from_iter(points).join(" "))
     });
-    let nameless = source.is_indirect.then(|| "- 0.0.0".to_owned());
+    let nameless = source
+        .is_indirect
+        .then(|| quoin_proto::NAMELESS_SOURCE.to_owned());
     Vec::from_iter(nameless.into_iter().chain(texts))
         .join(",")
         .trim_end()

@@ -5,7 +5,7 @@
 
 use quoin_client::proto::quoinapipb::{HistoryPoint, Relation};
 use quoin_client::{Client, Error};
-use quoin_offline::archive::{Catalog, Inheritance, Target, Wanted};
+use quoin_offline::archive::{Catalog, Inheritance, REVISION_BUMP, Target, Wanted};
 use tonic::Code;
 
 use super::connected::{Place, relation_of, revision_in_cluster};
@@ -71,18 +71,22 @@ impl Descent<'_> {
     ) -> Result<bool, Error> {
         let (client, catalog) = (self.client, wanted.catalog);
         let marked = async |time| revision_in_cluster(client, Target::Time(time)).await;
+        let is_undated = |it: &Inheritance| wanted.is_by_time && it.ends_at(wanted);
         // Revision 1 is that of an empty store.
         let has_data = self.revision > 1;
         Ok(match (self.place, target) {
-            (Place::Writes(_), Target::Revision(it)) if Some(it) <= catalog.reused_max => {
+            (Place::Writes(_), Target::Revision(it)) if catalog.may_share_number(it) => {
                 sources.iter().any(|it| it.doubts(wanted))
             }
             // Its own archive also has the writes that its restore has discarded.
-            (Place::Writes(_), _) => sources.iter().any(|it| it.refutes(wanted)),
+            (Place::Writes(_), _) => {
+                // No object dates the writes of a copy that had no archive.
+                let is_indirect = sources.first().is_some_and(Inheritance::is_nameless);
+                (sources.iter()).any(|it| it.refutes(wanted) || is_indirect && is_undated(it))
+            }
             // A restore drops all marks, so a copy with one ran beside its original by then.
             (Place::Descends, _) => {
                 // A second restore has dropped the marks of the first copy.
-                let is_undated = |it: &Inheritance| wanted.is_by_time && it.ends_at(wanted);
                 sources.iter().any(|it| it.doubts(wanted))
                     || sources.iter().skip(1).any(is_undated)
                     || marked(time).await?.is_some()
@@ -91,6 +95,8 @@ impl Descent<'_> {
             (Place::Elsewhere, _) => has_data,
             // A standby is no new cluster, although its marks begin with its seed.
             (Place::Unknown, _) if !sources.is_empty() => has_data,
+            // Nor is one that a restore has bumped.
+            (Place::Unknown, _) if self.revision > REVISION_BUMP => true,
             // The cluster has a revision of that number itself.
             (Place::Unknown, Target::Revision(it)) if has_data && it <= self.revision => true,
             (Place::Unknown, _) => {
