@@ -9,6 +9,7 @@ use quoin_tests::moving::{self, as_etcd};
 use quoin_tests::{http, wait};
 
 use super::support::{ctl, eventually, fill, force, pair, problem, refusal, restart};
+use crate::client_tls::{command, finish};
 use crate::support::{CALM, Watch, get, key, put, put_request};
 
 #[tokio::test]
@@ -83,6 +84,40 @@ async fn a_member_of_etcd_that_stands_still_is_left_before_any_timeout() {
         }
     }
     panic!("the follower waited for a timeout");
+}
+
+#[tokio::test]
+async fn the_leaders_own_watch_is_no_client_when_it_moves_during_the_census() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(3).flags(CALM)), 1).await;
+    let count = |text: &str| quoin.logs()[0].1.matches(text).count();
+    // On a busy machine, the census may end before the pause begins.
+    for _ in 0..5 {
+        let mut watched = 0;
+        for member in etcd.running() {
+            let port = etcd.member(member).unwrap().client_port;
+            let streams = http::metric(port, "etcd_debugging_mvcc_watch_stream_total").await;
+            if streams.unwrap() > 0.0 {
+                watched = member;
+            }
+        }
+        let line = format!("--endpoints={} move rehearse --max-pause=20s", quoin.url(0));
+        let (looks_count, stalls_count) = (count("looking for clients"), count("stands still"));
+        let rehearsal = std::thread::spawn(move || finish(&mut command(&line), ""));
+        let looks = || count("looking for clients") > looks_count;
+        wait::until_true("the census", moving::DEADLINE, looks)
+            .await
+            .unwrap();
+        etcd.process(watched).unwrap().pause().unwrap();
+        let has_left = || count("stands still") > stalls_count;
+        let _ = wait::until_true("a new session", wait::DEADLINE, has_left).await;
+        etcd.process(watched).unwrap().resume().unwrap();
+        let (status, output, _) = rehearsal.join().unwrap();
+        assert!(!output.contains("still has clients"), "{output}");
+        if status == 0 && count("repeating the checks") > 0 {
+            return;
+        }
+    }
+    panic!("no rehearsal has started over");
 }
 
 #[tokio::test]

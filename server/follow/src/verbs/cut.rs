@@ -14,6 +14,7 @@ use quoin_proto::quoinpb::command::Request;
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
+use quoin_state::proposal::{ApplyError, ProposalError};
 use quoin_state::replica::SurvivorNote;
 use tokio::time::{Instant, sleep};
 
@@ -96,7 +97,7 @@ impl Verb {
         if source.is_etcd() {
             self.check_etcd_quota().await?;
             self.check_left_behind(source).await?;
-            self.check_clients(source, Some(source.member_id)).await?;
+            self.check_clients_beside(&following).await?;
             self.forecast_rollback(source).await?;
         } else {
             self.check_primary(&source.call(path::MOVE_STATUS, &()).await?);
@@ -107,11 +108,22 @@ impl Verb {
         self.check_hashes().await?;
         let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
         if is_cut && source.is_etcd() && began.elapsed() > TICK / 2 {
-            let source = &self.following().await?.source;
-            self.check_clients(source, Some(source.member_id)).await?;
+            let following = self.following().await?;
+            self.check_clients_beside(&following).await?;
             self.check_etcd_quota().await?;
         }
         Ok(())
+    }
+
+    /// The leader's next session may watch another member. Its stream would pass for a client
+    /// there, and a client's at the first member for the leader's.
+    async fn check_clients_beside(&mut self, following: &Following) -> Result<()> {
+        let etcd = &following.source;
+        self.check_clients(etcd, Some(etcd.member_id)).await?;
+        match following.session.ended.is_cancelled() {
+            true => Err(ProposalError::Apply(ApplyError::Superseded).into()),
+            false => Ok(()),
+        }
     }
 
     async fn forecast_rollback(&mut self, etcd: &Connection) -> Result<()> {
