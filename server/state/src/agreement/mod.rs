@@ -9,10 +9,10 @@
 //! with the applied index. It depends only on the entries, not on checkpoints, restarts or
 //! snapshots.
 //!
-//! - The leader's `duties/agreement` proposes its digest at intervals. On applying that entry, each
-//!   member compares its own digest at the same index (`ring` keeps recent ones) and proposes an
-//!   objection if it differs. `ballots` finds the majority's digest. Replicated state changes only
-//!   through commands.
+//! - The leader's `duties/agreement` proposes its digest at intervals, and its archive before each
+//!   upload. On applying that entry, each member compares its own digest at the same index (`ring`
+//!   keeps recent ones) and proposes an objection if it differs. `ballots` finds the majority's
+//!   digest. Replicated state changes only through commands.
 //! - Hashes of the stored records (`hashes`, `duties/hashing`) are compared in the same way, over a
 //!   view that every member pins at the same entry.
 //! - A diverged member enters quarantine (`quarantine`). It writes a marker file, refuses clients,
