@@ -100,6 +100,7 @@ fn decompress(body: &[u8]) -> io::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use quoin_base::config::Url;
     use quoin_tls::{Credentials, Settings};
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufStream};
     use tokio::net::TcpListener;
@@ -138,7 +139,7 @@ mod tests {
                 tokio::time::resume();
             }
             let connector = GrpcConnector {
-                url: url.parse().unwrap(),
+                url: Url::parse(&url).unwrap(),
                 tls: credentials.connector(&["http/1.1"]),
             };
             seen.extend(pages.get(connector, "localhost", "/").await.unwrap());
