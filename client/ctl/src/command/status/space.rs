@@ -91,7 +91,7 @@ fn advice_for_data(survey: &Survey) -> String {
     format!(
         "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
          archive still needs it, and on etcd also 'quoinctl defrag --cluster'. If that frees too \
-         little, delete keys and repeat it, or {RAISE}. {largest}"
+         little, delete keys, repeat it and defragment, or {RAISE}. {largest}"
     )
 }
 

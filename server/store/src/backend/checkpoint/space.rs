@@ -151,7 +151,8 @@ impl Space {
 
     /// Whether the store's own files take all that the volume can hold of them, and `excess_bytes`.
     pub(crate) fn fills_volume(&self, hot_bytes: u64, excess_bytes: u64) -> bool {
-        let bytes = self.with_tombstones(self.live_sizes(hot_bytes));
+        let sizes = self.live_sizes(hot_bytes);
+        let bytes = sizes.allocated_bytes.max(self.with_tombstones(sizes));
         (1..=bytes.saturating_sub(excess_bytes))
             .contains(&self.capacity_bytes.load(Ordering::Relaxed))
     }
@@ -162,9 +163,10 @@ impl Space {
     }
 
     /// What the files take after all keys were deleted, and before a compaction. A checkpoint does
-    /// not count on their slack, which is a quarter of short keys.
+    /// not count on their slack, which is a quarter of short keys. Further slack is what a
+    /// deletion has left, and must not keep up the alarm that the deletion was to end.
     fn with_tombstones(&self, sizes: Sizes) -> u64 {
-        sizes.allocated_bytes + self.deletion_bytes()
+        sizes.allocated_bytes.min(sizes.in_use_bytes / 3 * 4) + self.deletion_bytes()
     }
 
     /// What deleting all keys adds to the files at most.
@@ -222,3 +224,30 @@ const BASE_BYTES: u64 = 16 << 10;
 const BASE_FREE_BYTES: u64 = 4 << 10;
 /// Not counted of the files: allocator state, tree roots and their previous versions.
 const ENGINE_OVERHEAD_BYTES: u64 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slack_of_a_deletion_does_not_use_up_the_room_for_the_next() {
+        const MB: u64 = 1 << 20;
+        let is_used_up = |files_mb: u64, live_mb: u64, tombstones_mb: u64| {
+            let space = Space {
+                live_bytes: (live_mb * MB).into(),
+                tombstone_bytes: MB.into(),
+                tombstones_bytes: u64::MAX.into(),
+                keys_count: tombstones_mb.into(),
+                capacity_bytes: (70 * MB).into(),
+                quota_bytes: (70 * MB).into(),
+                ..Space::default()
+            };
+            space.note_disk(files_mb * MB);
+            space.charged_bytes(0) > 70 * MB
+        };
+        assert!(is_used_up(46, 36, 24));
+        assert!(!is_used_up(36, 36, 24));
+        // Two fifths of the keys are deleted and compacted.
+        assert!(!is_used_up(60, 22, 14));
+    }
+}
