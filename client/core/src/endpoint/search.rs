@@ -350,6 +350,8 @@ impl Searcher {
             (race.in_use, race.has_failed) = (Some(other), false);
         } else if let (Some(connection), Some(_)) = (&race.in_use, &race.refusal)
             && self.has_tried_all(race)
+            // A watcher would give up at this member, although the search will soon take that one.
+            && !(race.standby.is_some() && race.refusal.as_ref().is_some_and(is_leaderless))
         {
             connection.judge(&[Standing::Doubted, Standing::Failed], Standing::Tolerated);
             race.has_failed = false;
