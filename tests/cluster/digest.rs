@@ -84,13 +84,13 @@ pub(crate) async fn wait_quarantined(cluster: &Cluster, position: usize) -> Stat
     .unwrap()
 }
 
-async fn alarms(cluster: &Cluster, position: usize) -> Vec<AlarmMember> {
+pub(crate) async fn alarms(cluster: &Cluster, position: usize) -> Vec<AlarmMember> {
     let mut client = MaintenanceClient::new(cluster.channel(position).unwrap());
     let reply = client.alarm(AlarmRequest::default()).await.unwrap();
     reply.into_inner().alarms
 }
 
-async fn wait_alarms(cluster: &Cluster, position: usize, members: &[u64]) {
+pub(crate) async fn wait_alarms(cluster: &Cluster, position: usize, members: &[u64]) {
     let expected: Vec<_> = members
         .iter()
         .map(|&member_id| AlarmMember {

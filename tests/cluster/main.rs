@@ -81,6 +81,7 @@ mod space;
 mod stalls;
 mod status_cli;
 mod support;
+mod ties;
 mod time_machine;
 mod tls_flags;
 mod tls_listeners;

@@ -132,6 +132,10 @@ impl AgreementDuty {
     async fn lead(&self) -> TaskResult {
         loop {
             self.looked.notified().await;
+            // In a new comparison, a copy of the leader's state would vote for it and end the tie.
+            if self.alarms.is_tied() {
+                continue;
+            }
             if self.is_due(self.compared.lock().elapsed()) {
                 *self.compared.lock() = Instant::now();
                 self.compare().await;
@@ -167,11 +171,12 @@ impl AgreementDuty {
 
     /// Says once what this member has, as soon as it has what the others have.
     async fn introduce(&self) -> bool {
+        self.catch_up().await && !self.alarms.is_tied() && self.compare().await
+    }
+
+    async fn catch_up(&self) -> bool {
         let caught_up = tokio::time::timeout(self.patience, self.gate.pass()).await;
-        if !matches!(caught_up, Ok(Ok(()))) {
-            return false;
-        }
-        self.compare().await
+        matches!(caught_up, Ok(Ok(())))
     }
 
     /// Puts this member's digest into the log, or has all members begin one.
@@ -201,29 +206,51 @@ impl AgreementDuty {
             tracing::info!("digests of the state have different beginnings; beginning anew");
             self.propose(Request::DigestBegin(DigestBegin {})).await;
         }
-        let findings = self
-            .agreement
-            .review(self.member_id, &self.node.voters(), false);
-        for (subject, finding) in findings {
+        self.review().await;
+        self.raise_owed_alarm().await;
+        if self.node.status().leader == Some(self.member_id) {
+            self.clear_alarms_of_removed().await;
+        }
+    }
+
+    async fn review(&self) {
+        let voters = self.node.voters();
+        for (subject, finding) in self.agreement.review(self.member_id, &voters, false) {
             let is_own = matches!(finding, Finding::Diverged { .. });
             self.act(subject, finding).await;
             if is_own {
                 // The others may be of a state that was repaired meanwhile.
-                return;
+                break;
             }
-        }
-        if self.node.status().leader == Some(self.member_id) {
-            self.enforce().await;
         }
     }
 
-    /// The leader quarantines a member that was outvoted, also one that has been removed since:
-    /// that ends a timeline to which it has uploaded. No repair would clear its alarm.
-    async fn enforce(&self) {
-        if let Some((member_id, index)) = self.agreement.outvoted(self.member_id) {
-            let request = QuarantineCommand { member_id, index };
-            self.propose(Request::Quarantine(request)).await;
+    /// Any member does this, since the leader may have restarted and forgotten the votes. A member
+    /// that has been removed is quarantined too, which ends a timeline to which it has uploaded.
+    async fn raise_owed_alarm(&self) {
+        let owed = || self.agreement.owed_alarm(self.member_id);
+        if owed().is_none() || self.quarantine.is_active() || !self.catch_up().await {
+            return;
         }
+        // A member that replays its log has now applied the later votes, and any alarm.
+        self.review().await;
+        let request = match owed().filter(|_| !self.quarantine.is_active()) {
+            None => return,
+            Some((member_id, _)) if self.alarms.is_corrupt(member_id) => {
+                return self.agreement.note_alarm(member_id);
+            }
+            Some((0, _)) => Request::Alarm(AlarmRequest {
+                action: AlarmAction::Activate as i32,
+                member_id: 0,
+                alarm: AlarmType::Corrupt as i32,
+            }),
+            Some((member_id, index)) => Request::Quarantine(QuarantineCommand { member_id, index }),
+        };
+        self.propose(request).await;
+    }
+
+    /// No repair would clear them.
+    async fn clear_alarms_of_removed(&self) {
         for alarm in self.alarms.list(AlarmType::Corrupt as i32) {
             if !self
                 .node
@@ -237,7 +264,6 @@ impl AgreementDuty {
     }
 
     async fn act(&self, subject: Subject, finding: Finding) {
-        let leads = self.node.status().leader == Some(self.member_id);
         match finding {
             Finding::Say(vote) => {
                 tracing::warn!(
@@ -274,7 +300,7 @@ impl AgreementDuty {
                     "the state of a member differs from the quorum's; run 'quoinctl member repair'"
                 );
                 if self.alarms.is_corrupt(member_id) {
-                    self.agreement.note_quarantine(member_id);
+                    self.agreement.note_alarm(member_id);
                 }
             }
             Finding::Undecided { index } => {
@@ -283,13 +309,8 @@ impl AgreementDuty {
                     "states of members differ and no majority agrees: writes are refused until an \
                      operator decides which is right and disarms the alarm"
                 );
-                if leads {
-                    let raise = AlarmRequest {
-                        action: AlarmAction::Activate as i32,
-                        member_id: 0,
-                        alarm: AlarmType::Corrupt as i32,
-                    };
-                    self.propose(Request::Alarm(raise)).await;
+                if self.alarms.is_tied() {
+                    self.agreement.note_alarm(0);
                 }
             }
         }

@@ -57,17 +57,13 @@ impl Archivist {
     /// it uploads just before it is lost.
     pub(super) async fn show_digest(&self) -> Result<(), Error> {
         if self.node.membership().len() > 1
+            && !self.alarms.is_tied()
             && let Some(own) = self.agreement.own(self.member_id)
         {
             let request = own.to_request(Subject::Digest);
             self.proposer.propose(request).await?;
         }
         Ok(())
-    }
-
-    /// Whether the members' states differ and no majority agrees, so that any writer may be wrong.
-    pub(super) fn is_tied(&self) -> bool {
-        self.alarms.is_corrupt(0)
     }
 
     /// Commits `step` from any member, in the current term and timeline.

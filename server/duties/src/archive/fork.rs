@@ -54,7 +54,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                     after_distrusted(id)
                 }
                 (true, _) => Beginning::Fork(Parent::up_to(id, archived.unwrap_or_default())),
-                _ if is_distrusted && !member.is_tied() => after_distrusted(id),
+                _ if is_distrusted && !member.alarms.is_tied() => after_distrusted(id),
                 _ if archive.must_branch.load(Ordering::Relaxed) => {
                     // Not the store's revision, which a bump has moved past the parent's writes.
                     Beginning::Sequel(Parent::up_to(

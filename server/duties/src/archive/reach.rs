@@ -50,7 +50,12 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
         let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;
-        let backoff = if is_slowed { BACKOFF } else { 1 };
+        // After a tie, the new timeline must soon clear the alert.
+        let backoff = if is_slowed && !member.alarms.is_tied() {
+            BACKOFF
+        } else {
+            1
+        };
         tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
         let Some(end) = mark.archived else {
             continue;

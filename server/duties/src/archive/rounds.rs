@@ -139,7 +139,7 @@ impl Rounds<'_> {
         let Worker {
             member, archive, ..
         } = self.worker;
-        let is_tied = member.is_tied();
+        let is_tied = member.alarms.is_tied();
         if is_tied {
             self.tied_timeline = Some(member.mark().timeline).filter(|id| !id.is_empty());
         }

@@ -42,7 +42,10 @@ pub enum FoundingError {
     #[error(transparent)]
     Member(#[from] EtcdError),
     /// The newest timeline may be wrong despite valid checksums.
-    #[error("a member that uploaded to timeline {0} was later quarantined as corrupt")]
+    #[error(
+        "a member that uploaded to timeline {0} was later quarantined as corrupt, or differed from \
+         another"
+    )]
     Distrusted(String),
     /// The timeline could be a drill's.
     #[error("timeline {0} has not taken the archive over")]

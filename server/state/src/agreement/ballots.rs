@@ -67,8 +67,8 @@ struct Ballot {
     right: Option<u128>,
     /// Members told of as dissenting.
     reported: BTreeSet<u64>,
-    /// Members that have been in quarantine since it opened, and may be repaired by now.
-    quarantined: BTreeSet<u64>,
+    /// The ids of the CORRUPT alarms since it opened, which an operator may have cleared by now.
+    alarmed: BTreeSet<u64>,
     is_reported_undecided: bool,
 }
 
@@ -88,7 +88,7 @@ impl Ballots {
             disputed: None,
             right: None,
             reported: BTreeSet::new(),
-            quarantined: BTreeSet::new(),
+            alarmed: BTreeSet::new(),
             is_reported_undecided: false,
         });
         if ballot.base == vote.base {
@@ -122,17 +122,20 @@ impl Ballots {
         ballot.look_for_dispute(now)
     }
 
-    pub(super) fn note_quarantine(&mut self, member_id: u64) {
+    pub(super) fn note_alarm(&mut self, member_id: u64) {
         for ballot in self.ballots.values_mut() {
-            ballot.quarantined.insert(member_id);
+            ballot.alarmed.insert(member_id);
         }
     }
 
-    /// The members that a majority has outvoted and that nobody has quarantined, with the index.
-    pub(super) fn outvoted(&self) -> impl Iterator<Item = (u64, u64)> {
+    /// The ids of the CORRUPT alarms that reviews have called for in vain, with the index: those of
+    /// outvoted members, and 0 for a tie.
+    pub(super) fn owed_alarms(&self) -> impl Iterator<Item = (u64, u64)> {
         self.ballots.iter().flat_map(|(index, ballot)| {
-            let left = ballot.reported.difference(&ballot.quarantined);
-            left.map(|member_id| (*member_id, *index))
+            let tie = (ballot.is_reported_undecided && ballot.right.is_none()).then_some(0);
+            let ids = ballot.reported.iter().copied().chain(tie);
+            ids.filter(|id| !ballot.alarmed.contains(id))
+                .map(|id| (id, *index))
         })
     }
 
@@ -308,10 +311,29 @@ mod tests {
                 ballots.review(2, &voters(3), false, now, PATIENCE),
                 expected
             );
-            assert_eq!(Vec::from_iter(ballots.outvoted()), [(1, 5)]);
+            assert_eq!(Vec::from_iter(ballots.owed_alarms()), [(1, 5)]);
         }
-        ballots.note_quarantine(1);
-        assert_eq!(ballots.outvoted().count(), 0);
+        ballots.note_alarm(1);
+        assert_eq!(ballots.owed_alarms().count(), 0);
+    }
+
+    #[test]
+    fn a_tie_is_owed_its_alarm_until_that_is_raised_or_a_majority_agrees() {
+        let (start, voters) = (Instant::now(), voters(3));
+        let tied = || {
+            let mut ballots = Ballots::default();
+            ballots.hear(vote(1, 8), Some(9), start);
+            ballots.hear(vote(2, 9), Some(9), start);
+            ballots.review(2, &voters, false, start + PATIENCE, PATIENCE);
+            assert_eq!(Vec::from_iter(ballots.owed_alarms()), [(0, 5)]);
+            ballots
+        };
+        let (mut raised, mut decided) = (tied(), tied());
+        raised.note_alarm(0);
+        assert_eq!(raised.owed_alarms().count(), 0);
+        decided.hear(vote(3, 9), Some(9), start);
+        decided.review(2, &voters, false, start + PATIENCE, PATIENCE);
+        assert_eq!(Vec::from_iter(decided.owed_alarms()), [(1, 5)]);
     }
 
     #[test]

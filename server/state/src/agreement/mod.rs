@@ -292,21 +292,18 @@ impl Agreement {
         digests.chain(hashes).collect()
     }
 
-    /// Ends what [`Self::outvoted`] says of this member so far.
-    pub fn note_quarantine(&self, member_id: u64) {
+    /// CORRUPT is raised for this id, which settles what was owed for it so far.
+    pub fn note_alarm(&self, member_id: u64) {
         let mut state = self.inner.state.lock();
-        state.ballots.note_quarantine(member_id);
-        state.hash_ballots.note_quarantine(member_id);
+        state.ballots.note_alarm(member_id);
+        state.hash_ballots.note_alarm(member_id);
     }
 
-    /// Another member that [`Self::review`] has found to dissent and nobody has quarantined, and
-    /// the index. It stays, because the leader of that moment may be the one that is wrong.
-    pub fn outvoted(&self, own_id: u64) -> Option<(u64, u64)> {
+    /// A CORRUPT alarm that [`Self::review`] has called for and nobody has raised: another member's
+    /// id or 0 for a tie, and the index. The leader of that moment may be lost, or be the wrong one.
+    pub fn owed_alarm(&self, own_id: u64) -> Option<(u64, u64)> {
         let state = self.inner.state.lock();
-        let mut all = state
-            .ballots
-            .outvoted()
-            .chain(state.hash_ballots.outvoted());
+        let mut all = (state.ballots.owed_alarms()).chain(state.hash_ballots.owed_alarms());
         all.find(|(member_id, _)| *member_id != own_id)
     }
 

@@ -82,6 +82,11 @@ impl Alarms {
         self.active.read().contains_key(&key)
     }
 
+    /// The members' states differ, and no majority has agreed on one.
+    pub fn is_tied(&self) -> bool {
+        self.is_corrupt(0)
+    }
+
     /// Since which entry this member's state differs, if CORRUPT is active for it and
     /// concerns it alone.
     pub fn quarantined_since(&self, member_id: u64) -> Option<u64> {

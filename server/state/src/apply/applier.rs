@@ -407,6 +407,9 @@ impl Applier {
             Ok(AlarmAction::Activate) if request.alarm == AlarmType::None as i32 => Vec::new(),
             Ok(AlarmAction::Activate) => {
                 alarms.activate(&subject);
+                if request.alarm == AlarmType::Corrupt as i32 {
+                    self.state.agreement.note_alarm(request.member_id);
+                }
                 context
                     .tx
                     .put_row(Table::Alarm, &alarm::row_key(&subject), &[]);
@@ -441,7 +444,7 @@ impl Applier {
             alarm: AlarmType::Corrupt as i32,
         };
         let alarms = &self.state.alarms;
-        self.state.agreement.note_quarantine(request.member_id);
+        self.state.agreement.note_alarm(request.member_id);
         if let Some(value) = alarms.quarantine(request.member_id, request.index) {
             let key = alarm::row_key(&subject);
             context.tx.put_row(Table::Alarm, &key, &value);

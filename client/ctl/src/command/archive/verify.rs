@@ -44,6 +44,12 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 complaints.extend(cause.map(|fault| complaint(catalog, &found.spans, fault)));
                 fatal.extend(found.faults.iter().cloned());
             }
+            if is_chosen && catalog.is_distrusted && catalog.role == Role::Owner {
+                let id = catalog.timeline.id();
+                complaints.push(format!(
+                    "timeline {id}: no trusted timeline has replaced it yet"
+                ));
+            }
             if is_chosen {
                 repairable.extend(
                     found

@@ -377,11 +377,16 @@ impl Findings {
             );
         } else if text.contains("alarm:") {
             let problem = format!("an alarm is raised: {}", plain(text.trim().as_bytes()));
-            self.add(
-                "alarm",
-                problem,
-                "run 'quoinctl alarm list', and read that member's log",
-            );
+            let next = match text.trim() {
+                // Without an id, as no majority could name a member.
+                "alarm:CORRUPT" => {
+                    "the members' states differ; start any that is down. If the alarm stays, compare \
+                     their keys, make the right one the leader, replace the others, and run \
+                     'quoinctl alarm disarm'"
+                }
+                _ => "run 'quoinctl alarm list', and read that member's log",
+            };
+            self.add("alarm", problem, next);
         } else if ServerError::new(tonic::Code::Unknown, text).kind != ServerErrorKind::NoLeader
             && !answer.is_quarantined()
         {

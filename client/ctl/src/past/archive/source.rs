@@ -245,8 +245,9 @@ pub(crate) fn warn_of_timeline(catalog: &Catalog) {
     }
     if catalog.is_distrusted {
         crate::complain(&format!(
-            "Warning: a member that uploaded to timeline {} was later quarantined as corrupt, so \
-             its objects may be wrong despite valid checksums. Prefer a later timeline.",
+            "Warning: a member that uploaded to timeline {} was later quarantined as corrupt, or \
+             differed from another. So its objects may be wrong despite valid checksums. Prefer a \
+             later timeline.",
             catalog.timeline.id()
         ));
     }
