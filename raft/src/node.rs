@@ -253,6 +253,11 @@ impl Node {
         self.inner.shared.set_standing(stands);
     }
 
+    /// Whether this member, when it leads, hands over to no voter of a higher priority.
+    pub fn keep_leadership(&self, keeps: bool) {
+        (self.inner.shared.keeps_leadership).store(keeps, Ordering::Relaxed);
+    }
+
     /// Replaces the state of this member by the leader's and keeps its log and its
     /// vote. Apply stands still meanwhile. Answers the index up to which the new
     /// state goes. Goes on when the caller stops waiting.

@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     deferred: Mutex<Option<(u64, Instant)>>,
     /// Whether this member stands for election.
     stands: AtomicBool,
+    /// See [`crate::Node::keep_leadership`].
+    pub(crate) keeps_leadership: AtomicBool,
     /// Members that were in an applied membership and no longer are.
     removed: Mutex<HashSet<u64>>,
     /// Notified when `removed` may have grown.
@@ -80,6 +82,7 @@ impl Shared {
             forks: Forks::default(),
             deferred: Mutex::new(None),
             stands: AtomicBool::new(stands),
+            keeps_leadership: AtomicBool::new(false),
             removed: Mutex::new(removed.into_iter().collect()),
             removals: watch::channel(()).0,
             refused,

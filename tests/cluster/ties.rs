@@ -17,7 +17,9 @@ async fn a_copy_of_the_wrong_leader_does_not_outvote_the_right_member() {
         "--snapshot-count=10",
         "--snapshot-catchup-entries=10",
     ];
-    let mut cluster = Cluster::start(Options::new(3).flags(flags)).await.unwrap();
+    let options = Options::new(3).flags(flags);
+    let options = options.flags(["--feature-gates=InitialCorruptCheck=true"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
     let wrong = cluster.wait_leader().await.unwrap();
     let (right, absent) = ((wrong + 1) % 3, (wrong + 2) % 3);
     cluster.terminate(absent).await.unwrap();

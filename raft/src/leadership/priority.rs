@@ -5,7 +5,7 @@
 //! keeps the count, because the failing one may be restarting.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
@@ -30,7 +30,8 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
         tokio::time::sleep(timeout / 2).await;
         let stored = core.membership();
         candidates.retain(|id, _| stored.membership().get_node(id).is_some());
-        let leads = core.is_leader() && core.leading().is_some();
+        let is_kept = core.shared.keeps_leadership.load(Ordering::Relaxed);
+        let leads = core.is_leader() && core.leading().is_some() && !is_kept;
         let mut best = None;
         for id in stored.voter_ids() {
             let candidate = candidates.entry(id).or_default();

@@ -94,6 +94,8 @@ impl AgreementDuty {
                 () = self.agreement.attention() => {}
                 _ = looks.tick() => {}
             }
+            // An operator chooses the right state by making its member the leader.
+            self.node.keep_leadership(self.alarms.is_tied());
             // In quarantine too: no view waits for ever, and a repair compares hashes.
             self.hashing.lock().hash_pinned(&self.agreement);
             if self.quarantine.is_active() {

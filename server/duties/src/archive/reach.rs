@@ -42,6 +42,7 @@ impl Attempt {
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let (mut misses_count, mut attempt) = (0_u32, Attempt::None);
+    let mut tried_timeline = String::new();
     while let Some(check_interval) = archive
         .config
         .check_interval
@@ -49,6 +50,10 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
+        if mark.timeline != tried_timeline {
+            tried_timeline.clone_from(&mark.timeline);
+            (misses_count, attempt) = (0, Attempt::None);
+        }
         let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;
         // After a tie, the new timeline must soon clear the alert.
         let backoff = if is_slowed && !member.alarms.is_tied() {

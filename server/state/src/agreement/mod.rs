@@ -300,7 +300,7 @@ impl Agreement {
     }
 
     /// A CORRUPT alarm that [`Self::review`] has called for and nobody has raised: another member's
-    /// id or 0 for a tie, and the index. The leader of that moment may be lost, or be the wrong one.
+    /// id or 0 for a tie, and the index. The leader of that moment may be lost or wrong.
     pub fn owed_alarm(&self, own_id: u64) -> Option<(u64, u64)> {
         let state = self.inner.state.lock();
         let mut all = (state.ballots.owed_alarms()).chain(state.hash_ballots.owed_alarms());

@@ -380,9 +380,9 @@ impl Findings {
             let next = match text.trim() {
                 // Without an id, as no majority could name a member.
                 "alarm:CORRUPT" => {
-                    "the members' states differ; start any that is down. If the alarm stays, compare \
-                     their keys, make the right one the leader, replace the others, and run \
-                     'quoinctl alarm disarm'"
+                    "the members' states have differed; start any that is down, and compare their \
+                     keys. If they still differ, make the right one the leader, and replace the \
+                     others. Then run 'quoinctl alarm disarm'"
                 }
                 _ => "run 'quoinctl alarm list', and read that member's log",
             };
