@@ -163,10 +163,15 @@ impl Space {
     }
 
     /// What the files take after all keys were deleted, and before a compaction. A checkpoint does
-    /// not count on their slack, which is a quarter of short keys. Further slack is what a
-    /// deletion has left, and must not keep up the alarm that the deletion was to end.
+    /// not count on their slack, which is a quarter of short keys.
     fn with_tombstones(&self, sizes: Sizes) -> u64 {
-        sizes.allocated_bytes.min(sizes.in_use_bytes / 3 * 4) + self.deletion_bytes()
+        let files_bytes = match self.is_log_apart.load(Ordering::Relaxed) {
+            true => sizes.allocated_bytes,
+            // A deletion leaves further slack, which must not keep up the alarm that it was to end.
+            // The log seldom takes all the room that it has, and that covers it.
+            false => sizes.allocated_bytes.min(sizes.in_use_bytes / 3 * 4),
+        };
+        files_bytes + self.deletion_bytes()
     }
 
     /// What deleting all keys adds to the files at most.
@@ -230,9 +235,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slack_of_a_deletion_does_not_use_up_the_room_for_the_next() {
+    fn the_slack_of_a_deletion_counts_only_without_the_room_of_the_log() {
         const MB: u64 = 1 << 20;
-        let is_used_up = |files_mb: u64, live_mb: u64, tombstones_mb: u64| {
+        let is_used_up = |files_mb: u64, live_mb: u64, tombstones_mb: u64, is_log_apart: bool| {
             let space = Space {
                 live_bytes: (live_mb * MB).into(),
                 tombstone_bytes: MB.into(),
@@ -240,14 +245,16 @@ mod tests {
                 keys_count: tombstones_mb.into(),
                 capacity_bytes: (70 * MB).into(),
                 quota_bytes: (70 * MB).into(),
+                is_log_apart: is_log_apart.into(),
                 ..Space::default()
             };
             space.note_disk(files_mb * MB);
             space.charged_bytes(0) > 70 * MB
         };
-        assert!(is_used_up(46, 36, 24));
-        assert!(!is_used_up(36, 36, 24));
+        assert!(is_used_up(46, 36, 24, false));
+        assert!(!is_used_up(36, 36, 24, true));
         // Two fifths of the keys are deleted and compacted.
-        assert!(!is_used_up(60, 22, 14));
+        assert!(!is_used_up(60, 22, 14, false));
+        assert!(is_used_up(60, 22, 14, true));
     }
 }
