@@ -174,8 +174,11 @@ impl Plan {
             if let Some(mut provenance) = Provenance::of_state(&view) {
                 // A cluster that never archived passes its own source on unchanged.
                 let mark = ArchiveMark::read(&view, recovery.source.cluster_id);
-                provenance.is_complete |= is_complete && mark.timeline == provenance.timeline;
-                directory.set_provenance(&provenance.founding_at(view.revision()));
+                match mark.timeline == provenance.timeline {
+                    true => provenance.is_complete |= is_complete,
+                    false => provenance = provenance.founding_at(view.revision()),
+                }
+                directory.set_provenance(&provenance);
             }
             directory.finish(Applied {
                 term: state.last.term,

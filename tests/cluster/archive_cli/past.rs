@@ -133,13 +133,17 @@ async fn after_a_restore_an_archived_revision_is_not_the_clusters() {
 
 #[tokio::test]
 async fn every_verb_warns_of_a_distrusted_timeline() {
-    let site = Site::start(Options::new(1)).await;
+    let mut site = Site::start(Options::new(1)).await;
     site.write(&["put a 2"]).await;
     assert!(!site.run("archive list archive", 0).1.contains("Warning"));
+    // Its leader would leave the timeline.
+    site.cluster.kill_all().unwrap();
+    site.cluster = quoin_tests::cluster::Cluster::start(Options::new(1))
+        .await
+        .unwrap();
     fs::write(site.head().with_file_name("distrusted"), "").unwrap();
     for line in [
         "archive list archive -w json",
-        "archive verify archive",
         "archive extract archive a.db",
         "snapshot restore archive",
         "history a --archive=archive",
@@ -148,4 +152,6 @@ async fn every_verb_warns_of_a_distrusted_timeline() {
     ] {
         site.says(line, 0, "quarantined as corrupt");
     }
+    site.says("archive verify archive", 1, "quarantined as corrupt");
+    site.says("archive verify archive", 1, "no trusted timeline");
 }
