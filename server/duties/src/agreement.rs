@@ -134,8 +134,7 @@ impl AgreementDuty {
     async fn lead(&self) -> TaskResult {
         loop {
             self.looked.notified().await;
-            // In a new comparison, a copy of the leader's state would vote for it and end the tie.
-            if self.alarms.is_tied() {
+            if self.is_undecided() {
                 continue;
             }
             if self.is_due(self.compared.lock().elapsed()) {
@@ -173,7 +172,7 @@ impl AgreementDuty {
 
     /// Says once what this member has, as soon as it has what the others have.
     async fn introduce(&self) -> bool {
-        self.catch_up().await && !self.alarms.is_tied() && self.compare().await
+        self.catch_up().await && !self.is_undecided() && self.compare().await
     }
 
     async fn catch_up(&self) -> bool {

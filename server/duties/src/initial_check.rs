@@ -23,8 +23,7 @@ pub async fn check_initial_state(replica: &Replica) {
     if replica.quarantine.is_active() || replica.node.membership().len() <= 1 {
         return;
     }
-    if replica.alarms.is_tied() {
-        // A copy of the leader's state would vote for it.
+    if replica.is_undecided() {
         tracing::warn!("initial corruption check is skipped: the states are known to differ");
         return;
     }

@@ -57,7 +57,7 @@ impl Archivist {
     /// it uploads just before it is lost.
     pub(super) async fn show_digest(&self) -> Result<(), Error> {
         if self.node.membership().len() > 1
-            && !self.alarms.is_tied()
+            && !self.is_undecided()
             && let Some(own) = self.agreement.own(self.member_id)
         {
             let request = own.to_request(Subject::Digest);

@@ -122,6 +122,13 @@ impl Ballots {
         ballot.look_for_dispute(now)
     }
 
+    /// Whether a dispute waits for votes or for its alarm. One that nobody can decide expires.
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        let open = self.ballots.values();
+        let open = open.filter(|it| it.right.is_none() && !it.alarmed.contains(&0));
+        (open.filter_map(|it| it.disputed)).any(|since| now.duration_since(since) < 2 * PATIENCE)
+    }
+
     pub(super) fn note_alarm(&mut self, member_id: u64) {
         for ballot in self.ballots.values_mut() {
             ballot.alarmed.insert(member_id);
@@ -329,11 +336,14 @@ mod tests {
             ballots
         };
         let (mut raised, mut decided) = (tied(), tied());
+        assert!(raised.is_open(start + PATIENCE) && !raised.is_open(start + 2 * PATIENCE));
         raised.note_alarm(0);
+        assert!(!raised.is_open(start));
         assert_eq!(raised.owed_alarms().count(), 0);
         decided.hear(vote(3, 9), Some(9), start);
         decided.review(2, &voters, false, start + PATIENCE, PATIENCE);
         assert_eq!(Vec::from_iter(decided.owed_alarms()), [(1, 5)]);
+        assert!(!decided.is_open(start));
     }
 
     #[test]

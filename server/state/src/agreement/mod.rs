@@ -292,6 +292,11 @@ impl Agreement {
         digests.chain(hashes).collect()
     }
 
+    /// Digests have differed a moment ago, and neither a majority nor an alarm has followed yet.
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.inner.state.lock().ballots.is_open(Instant::now())
+    }
+
     /// CORRUPT is raised for this id, which settles what was owed for it so far.
     pub fn note_alarm(&self, member_id: u64) {
         let mut state = self.inner.state.lock();
