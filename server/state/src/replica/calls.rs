@@ -62,12 +62,6 @@ pub enum CallError {
 
 #[expect(clippy::missing_errors_doc, reason = "`CallError` describes them")]
 impl Replica {
-    /// Whether states differ and no majority has said which is right. No member begins a comparison
-    /// then, because a copy of the leader's state would vote for it.
-    pub fn is_undecided(&self) -> bool {
-        self.alarms.is_tied() || self.agreement.is_disputed()
-    }
-
     /// Calls the leader, and repeats the call until one answers or a request's time is up.
     pub async fn call_leader(&self, tag: Tag, body: &[u8]) -> Result<Bytes, CallError> {
         let attempts = async {

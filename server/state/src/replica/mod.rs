@@ -54,6 +54,12 @@ impl Replica {
         Terms::of(self, phases)
     }
 
+    /// Whether states differ and no majority has said which is right. No member begins a comparison
+    /// then, because a copy of the leader's state would vote for it.
+    pub fn is_undecided(&self) -> bool {
+        self.alarms.is_tied() || self.agreement.is_disputed()
+    }
+
     /// The term in which this member leads.
     pub fn term(&self) -> Option<u64> {
         let view = *self.leader.borrow();
