@@ -102,10 +102,9 @@ async fn a_watcher_takes_up_the_epochs_that_begin_during_its_stream() {
 #[tokio::test]
 async fn a_watcher_goes_on_when_the_question_for_its_epoch_cannot_log_in() {
     let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
-    let leader = cluster.wait_leader().await.unwrap();
-    let follower = (leader + 1) % 3;
+    let mut ids = cluster.members(0).await.unwrap().into_iter().cycle();
     run(&cluster, "auth init --user=root:secret");
-    let builder = || Client::builder(Config::new([cluster.url(follower)]));
+    let builder = || Client::builder(Config::new([cluster.url(0)]));
     let (is_readable, other) = (Arc::new(AtomicBool::new(true)), builder());
     let source = is_readable.clone();
     let client = builder().credentials_from(move || match source.load(Ordering::Relaxed) {
@@ -124,14 +123,20 @@ async fn a_watcher_goes_on_when_the_question_for_its_epoch_cannot_log_in() {
         password: "secret".to_owned(),
         ..Default::default()
     };
-    other.user_change_password(request).await.unwrap();
-    cluster.terminate(leader).await.unwrap();
+    let changed = other.user_change_password(request).await.unwrap();
+    // Whoever leads by now, the event must be of a later term.
+    let (term, endpoints) = (changed.header.unwrap().raft_term, cluster.urls().join(","));
+    while other.get("key").await.unwrap().header.unwrap().raft_term == term {
+        let id = ids.next().unwrap().id;
+        let line = format!("--endpoints={endpoints} --user=root:secret move-leader {id:x}");
+        succeed(&mut command(&format!("--command-timeout=60s {line}")));
+    }
     other.put(("key", "value")).await.unwrap();
     soon(watcher.next()).await.unwrap().unwrap();
     // On another stream, nothing proves that the cluster still has that event.
-    cluster.kill(follower).unwrap();
+    cluster.kill(0).unwrap();
     is_readable.store(true, Ordering::Relaxed);
-    cluster.start_member(follower).unwrap();
+    cluster.start_member(0).unwrap();
     let ended = soon(watcher.next()).await.unwrap();
     assert!(
         matches!(ended, Err(Error::HistoryChanged { .. })),
