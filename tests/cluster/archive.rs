@@ -424,6 +424,7 @@ async fn a_timeline_is_left_after_a_tie_that_a_restart_has_ended() {
     })
     .await
     .unwrap();
+    wait_metric(&cluster, "quoin_archive_check_failing", 1).await;
     cluster.kill(0).unwrap();
     cluster.start_all().unwrap();
     set_tie(&cluster, AlarmAction::Deactivate).await;

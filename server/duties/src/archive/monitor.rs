@@ -111,6 +111,8 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let is_file_rejected = archive.target.keys.lock().is_file_rejected;
     let limit = (archive.config.interval * UNCONFIRMED_MAX.0).max(UNCONFIRMED_MAX.1);
     let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
+    // No member restores such a timeline unattended.
+    let is_distrusted = archive.has_seen_tie(&mark.timeline, member.alarms.is_tied());
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
     (figures.base_bytes, figures.interval) = (base_size << 20, archive.config.interval);
@@ -127,6 +129,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_unconfirmed
+        || is_distrusted
         || lacks_key
         || is_file_rejected
         || figures.has_other_flags

@@ -39,8 +39,6 @@ struct Rounds<'a> {
     next_survey: Instant,
     /// The chain that the last failed round has dropped.
     dropped: Option<Chain>,
-    /// The timeline that was current at the last tie between the members, until that has ended.
-    tied_timeline: Option<String>,
 }
 
 /// Runs until dropped.
@@ -51,7 +49,6 @@ pub(super) async fn run(worker: &Worker) {
         is_first_survey: true,
         next_survey: Instant::now(),
         dropped: None,
-        tied_timeline: None,
     };
     let (mut backoff, mut logged) = (RETRIES, None::<Instant>);
     loop {
@@ -139,21 +136,18 @@ impl Rounds<'_> {
         let Worker {
             member, archive, ..
         } = self.worker;
-        let is_tied = member.alarms.is_tied();
-        if is_tied {
-            self.tied_timeline = Some(member.mark().timeline).filter(|id| !id.is_empty());
-        }
-        let Some(id) = &self.tied_timeline else {
+        let (id, is_tied) = (member.mark().timeline, member.alarms.is_tied());
+        if !archive.has_seen_tie(&id, is_tied) {
             return Ok(());
-        };
-        let timeline = Timeline::new(Arc::clone(&archive.target.storage), id);
+        }
+        let timeline = Timeline::new(Arc::clone(&archive.target.storage), &id);
         let distrust = move |_| match timeline.is_distrusted()? {
             true => Ok(()),
             false => Ok(timeline.distrust()?),
         };
         self.worker.run(distrust).await?;
         if !is_tied {
-            (self.tied_timeline, self.next_survey) = (None, Instant::now());
+            self.next_survey = Instant::now();
         }
         Ok(())
     }

@@ -57,6 +57,8 @@ pub struct Archive {
     pub(super) is_checked: AtomicBool,
     /// While this member leads: since when its rounds have not found all that the mark counts.
     pub(super) unconfirmed_since: Mutex<Option<tokio::time::Instant>>,
+    /// The timeline that was current when this member last saw a tie between the members.
+    tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
     /// The hosts that a managed member lists; see [`quoin_archive::Timeline::last_of_site`].
@@ -84,6 +86,7 @@ impl Archive {
             must_branch: must_branch.into(),
             is_checked: false.into(),
             unconfirmed_since: Mutex::default(),
+            tied_timeline: Mutex::default(),
             peer_urls,
             sites: Vec::new(),
             cannot_restore: false,
@@ -107,6 +110,15 @@ impl Archive {
     /// The pause of the tasks that poll this member's state.
     pub(super) fn tick(&self) -> Duration {
         TICK.min(self.config.interval)
+    }
+
+    /// Whether the members' states have been tied since `timeline` began, or are so now.
+    pub(super) fn has_seen_tie(&self, timeline: &str, is_tied: bool) -> bool {
+        let mut tied = self.tied_timeline.lock();
+        if is_tied && !timeline.is_empty() {
+            *tied = Some(timeline.to_owned());
+        }
+        tied.as_deref() == Some(timeline)
     }
 
     pub(super) fn count_upload(&self, object: &Object) {

@@ -163,6 +163,11 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
         FoundingError::Emptied(_) => {
             format!("{error}. Put the rest back, or remove site-*.json if that data is given up")
         }
+        FoundingError::Distrusted(_) => format!(
+            "{error}, so its data may be wrong. If there is a standby, consider promoting it. To \
+             accept this data, stop this member, empty its directory, and make it a cluster of one \
+             with `quoinctl snapshot restore`"
+        ),
         _ => format!(
             "{}. Mend that, or stop this member, empty its directory, and make it a cluster of one \
              with `quoinctl snapshot restore`. If there is a standby, promoting it may lose less",
