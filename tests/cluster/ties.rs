@@ -1,51 +1,163 @@
 //! Two members' states differ while the third is down.
 
-use std::time::Duration;
+use std::path::PathBuf;
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 
-use crate::client_tls::{command, finish};
-use crate::digest::{alarms, wait_alarms};
-use crate::support::{CALM, put};
+use crate::client_tls::{command, finish, succeed};
+use crate::digest::{plant, repair, wait_alarms, wait_quarantined};
+use crate::recovery_recorded::recording;
+use crate::support::{CALM, assert_members_agree, get, put};
+use crate::wrong_data::copy;
+
+const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
+
+/// A cluster of three, and the positions of its members.
+struct Tie {
+    cluster: Cluster,
+    /// The leader.
+    wrong: usize,
+    right: usize,
+    absent: usize,
+}
+
+impl Tie {
+    /// Stops one member, and writes more than a short log keeps.
+    async fn prepare(flags: &[&str]) -> Self {
+        let options = Options::new(3).flags(CALM).flags(flags);
+        let mut cluster = Cluster::start(options).await.unwrap();
+        let wrong = cluster.wait_leader().await.unwrap();
+        let (right, absent) = ((wrong + 1) % 3, (wrong + 2) % 3);
+        cluster.terminate(absent).await.unwrap();
+        for _ in 0..50 {
+            put(&cluster, right, "key", "shared").await;
+        }
+        Self {
+            cluster,
+            wrong,
+            right,
+            absent,
+        }
+    }
+
+    async fn diverge(&self) {
+        let port = self.cluster.member(self.wrong).unwrap().client_port;
+        let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+        http::send(port, "PUT", plant, "1*on").await.unwrap();
+        put(&self.cluster, self.right, "key", "diverges").await;
+    }
+
+    fn copy_mark(&self) -> PathBuf {
+        let data = &self.cluster.member(self.absent).unwrap().data;
+        data.join("member/COPIED")
+    }
+
+    /// Starts the absent member, and waits until the right one has judged another of its votes.
+    async fn hear_the_copy(&mut self) {
+        let count = |cluster: &Cluster, right| {
+            let log = std::fs::read_to_string(&cluster.member(right).unwrap().log).unwrap();
+            log.matches("no majority agrees").count()
+        };
+        let before = count(&self.cluster, self.right);
+        self.cluster.start_member(self.absent).unwrap();
+        self.cluster.wait_member_ready(self.absent).await.unwrap();
+        let judged = || count(&self.cluster, self.right) > before;
+        wait::until_true("a tie", wait::DEADLINE, judged)
+            .await
+            .unwrap();
+        wait_alarms(&self.cluster, self.right, &[0]).await;
+        assert!(self.copy_mark().exists());
+    }
+
+    fn run(&self, through: usize, line: &str) {
+        let url = self.cluster.url(through);
+        succeed(&mut command(&format!(
+            "--endpoints={url} --command-timeout=60s {line}"
+        )));
+    }
+}
 
 #[tokio::test]
 async fn a_copy_of_the_wrong_leader_does_not_outvote_the_right_member() {
-    let flags = [
-        CALM[0],
-        "--state-digest-interval=200ms",
-        "--snapshot-count=10",
-        "--snapshot-catchup-entries=10",
-    ];
-    let options = Options::new(3).flags(flags);
-    let options = options.flags(["--feature-gates=InitialCorruptCheck=true"]);
-    let mut cluster = Cluster::start(options).await.unwrap();
-    let wrong = cluster.wait_leader().await.unwrap();
-    let (right, absent) = ((wrong + 1) % 3, (wrong + 2) % 3);
-    cluster.terminate(absent).await.unwrap();
-    for _ in 0..50 {
-        put(&cluster, right, "key", "shared").await;
-    }
-    let port = cluster.member(wrong).unwrap().client_port;
-    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
-    http::send(port, "PUT", plant, "1*on").await.unwrap();
-    let revision = put(&cluster, right, "key", "diverges").await;
-    wait_alarms(&cluster, right, &[0]).await;
+    // Without the interval, nobody knows of the difference when the snapshot is sent.
+    let mut tie = Tie::prepare(&[SHORT_LOG[0], SHORT_LOG[1], "--state-digest-interval=0"]).await;
+    tie.diverge().await;
+    tie.hear_the_copy().await;
+    tie.cluster.kill(tie.absent).unwrap();
+    tie.hear_the_copy().await;
 
-    cluster.start_member(absent).unwrap();
-    let has_copied = wait::until("the snapshot", wait::DEADLINE, async || {
-        let status = cluster.status(absent).await.map_err(|it| it.to_string())?;
-        match status.header.unwrap().revision {
-            copied if copied > revision => Ok(()),
-            other => Err(other.to_string()),
-        }
-    });
-    has_copied.await.unwrap();
-    // Ten intervals, in which a comparison would have ended.
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let raised = alarms(&cluster, right).await;
-    assert_eq!(Vec::from_iter(raised.iter().map(|it| it.member_id)), [0]);
-    let line = format!("--endpoints={} status", cluster.urls().join(","));
+    let line = format!("--endpoints={} status", tie.cluster.urls().join(","));
     let (_, output, _) = finish(&mut command(&line), "");
     assert!(output.contains("make the right one the leader"), "{output}");
+    let right_id = tie.cluster.member_id(tie.right, tie.right).await.unwrap();
+    tie.run(tie.wrong, &format!("move-leader {right_id:x}"));
+    for position in [tie.wrong, tie.absent] {
+        let removed = wait::until("the removal", wait::DEADLINE, async || {
+            let removed = tie.cluster.remove_member(tie.right, position).await;
+            removed.map_err(|error| error.to_string())
+        });
+        removed.await.unwrap();
+    }
+    tie.run(tie.right, "alarm disarm");
+    put(&tie.cluster, tie.right, "key", "goes on").await;
+}
+
+#[tokio::test]
+async fn a_confirmed_copy_outvotes_a_member_that_diverges_later() {
+    let mut tie = Tie::prepare(&SHORT_LOG).await;
+    tie.cluster.start_member(tie.absent).unwrap();
+    let process = tie.cluster.process(tie.absent).unwrap();
+    let copied = process.wait_output("applied snapshot", wait::DEADLINE);
+    copied.await.unwrap();
+    let is_confirmed = || !tie.copy_mark().exists();
+    wait::until_true("the confirmation", wait::DEADLINE, is_confirmed)
+        .await
+        .unwrap();
+    tie.cluster.terminate(tie.right).await.unwrap();
+    plant(&tie.cluster, tie.right, "x").await;
+    tie.cluster.start_member(tie.right).unwrap();
+    wait_quarantined(&tie.cluster, tie.right).await;
+}
+
+#[tokio::test]
+async fn a_member_that_returns_with_its_log_decides_a_tie_that_the_others_have_forgotten() {
+    let mut tie = Tie::prepare(&["--state-digest-interval=200ms"]).await;
+    tie.diverge().await;
+    wait_alarms(&tie.cluster, tie.right, &[0]).await;
+    let wrong_id = tie.cluster.member_id(tie.right, tie.wrong).await.unwrap();
+    for position in [tie.right, tie.wrong] {
+        tie.cluster.terminate(position).await.unwrap();
+    }
+    tie.cluster.start_all().unwrap();
+    wait_quarantined(&tie.cluster, tie.wrong).await;
+    wait_alarms(&tie.cluster, tie.right, &[0, wrong_id]).await;
+    repair(&tie.cluster, wrong_id).unwrap();
+    tie.run(tie.right, "alarm disarm");
+    put(&tie.cluster, tie.right, "key", "goes on").await;
+    assert_members_agree(&tie.cluster).await;
+    wait_alarms(&tie.cluster, tie.right, &[]).await;
+}
+
+/// One of three members got a snapshot while another was down. It voted, and was killed.
+#[tokio::test]
+async fn a_recorded_copy_stays_unconfirmed_until_all_voters_agree() {
+    let options = Options::new(1).flags(CALM);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    copy(recording("v12-copied").path(), &data);
+    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(get(&cluster, 0, "key").await.as_deref(), Some("recorded"));
+    let mark = data.join("member/COPIED");
+    assert!(mark.exists());
+    let (id, url) = (cluster.members(0).await.unwrap()[0].id, cluster.url(0));
+    let peer_url = cluster.member(0).unwrap().peer_url();
+    let line = format!("--endpoints={url} member update {id:x} --peer-urls={peer_url}");
+    succeed(&mut command(&line));
+    cluster.add_member(0, true).await.unwrap();
+    wait::until_true("the confirmation", wait::DEADLINE, || !mark.exists())
+        .await
+        .unwrap();
 }

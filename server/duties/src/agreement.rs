@@ -2,8 +2,8 @@
 //!
 //! The leader puts its digest into the log at intervals; every member does once
 //! after its start, so that one that parted while it was down, or whose state was
-//! changed meanwhile, is not found only with the next write. What members find is
-//! worked out in [`quoin_state::agreement`].
+//! changed meanwhile, is not found only with the next write. So it does after a snapshot, to have
+//! its copy confirmed. What members find is worked out in [`quoin_state::agreement`].
 //!
 //! A member that has diverged takes itself out, step by step, each tried again
 //! until it is done: it refuses clients and notes that on disk, no longer stands
@@ -21,6 +21,7 @@ use quoin_proto::{
 };
 use quoin_state::{
     agreement::{Divergence, Finding, Parting, Quarantine, Subject, Vote},
+    proposal::ProposalError,
     replica::{Phases, Replica, TaskResult},
 };
 use quoin_store::mvcc;
@@ -60,6 +61,11 @@ pub(super) fn run(replica: Replica, config: &ServerConfig) -> impl Future<Output
     }
 }
 
+fn is_committed<T>(result: Result<T, ProposalError>) -> bool {
+    let logged = |error: &_| tracing::debug!(%error, "comparison of states has to be tried again");
+    result.inspect_err(logged).is_ok()
+}
+
 /// What the duty works with.
 struct AgreementDuty {
     replica: Replica,
@@ -88,6 +94,7 @@ impl AgreementDuty {
         let mut looks = tokio::time::interval(LOOK_INTERVAL.min(self.period()));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_introduced = self.interval.is_zero();
+        let mut introduced_copy = None;
         let mut is_damage_told = false;
         loop {
             tokio::select! {
@@ -125,6 +132,10 @@ impl AgreementDuty {
             if is_alone || status.leader.is_none() {
                 continue;
             }
+            let copy = self.agreement.copy().since();
+            if copy != std::mem::replace(&mut introduced_copy, copy) && copy.is_some() {
+                is_introduced = false;
+            }
             is_introduced = is_introduced || self.introduce().await;
             self.looked.notify_one();
         }
@@ -134,9 +145,6 @@ impl AgreementDuty {
     async fn lead(&self) -> TaskResult {
         loop {
             self.looked.notified().await;
-            if self.is_undecided() {
-                continue;
-            }
             if self.is_due(self.compared.lock().elapsed()) {
                 *self.compared.lock() = Instant::now();
                 self.compare().await;
@@ -149,8 +157,8 @@ impl AgreementDuty {
             }
             let hashed = self.hashing.lock().take_hashed();
             if let Some((index, value)) = hashed {
-                let own = Vote::of_hash(self.member_id, index, value);
-                if self.propose(own.to_request(Subject::Hash)).await {
+                let own = self.agreement.own_hash(self.member_id, index, value);
+                if self.say(own, Subject::Hash).await {
                     self.hashing.lock().note_compared();
                 }
             }
@@ -172,7 +180,7 @@ impl AgreementDuty {
 
     /// Says once what this member has, as soon as it has what the others have.
     async fn introduce(&self) -> bool {
-        self.catch_up().await && !self.is_undecided() && self.compare().await
+        self.catch_up().await && self.compare().await
     }
 
     async fn catch_up(&self) -> bool {
@@ -182,21 +190,18 @@ impl AgreementDuty {
 
     /// Puts this member's digest into the log, or has all members begin one.
     async fn compare(&self) -> bool {
-        let request = match self.agreement.own(self.member_id) {
-            Some(own) => own.to_request(Subject::Digest),
-            None => Request::DigestBegin(DigestBegin {}),
-        };
-        self.propose(request).await
+        match self.agreement.own(self.member_id) {
+            Some(own) => self.say(own, Subject::Digest).await,
+            None => self.propose(Request::DigestBegin(DigestBegin {})).await,
+        }
+    }
+
+    async fn say(&self, own: Vote, subject: Subject) -> bool {
+        is_committed(self.vote(own, subject).await)
     }
 
     async fn propose(&self, request: Request) -> bool {
-        match self.proposer.propose(request).await {
-            Ok(_) => true,
-            Err(error) => {
-                tracing::debug!(%error, "comparison of states has to be tried again");
-                false
-            }
-        }
+        is_committed(self.proposer.propose(request).await)
     }
 
     async fn settle_disputes(&self) {
@@ -216,7 +221,7 @@ impl AgreementDuty {
 
     async fn review(&self) {
         let voters = self.node.voters();
-        for (subject, finding) in self.agreement.review(self.member_id, &voters, false) {
+        for (subject, finding) in self.agreement.review(self.member_id, &voters) {
             let is_own = matches!(finding, Finding::Diverged { .. });
             self.act(subject, finding).await;
             if is_own {
@@ -271,7 +276,19 @@ impl AgreementDuty {
                     index = vote.index,
                     "states of members differ; telling what this one has"
                 );
-                self.propose(vote.to_request(subject)).await;
+                self.say(vote, subject).await;
+            }
+            Finding::Answer(vote) => {
+                self.say(vote, subject).await;
+            }
+            // The tie may be about stored data, which equal digests do not settle.
+            Finding::Confirmed { .. } if self.alarms.is_tied() => {}
+            Finding::Confirmed { index } => {
+                let agreement = self.agreement.clone();
+                let cleared = blocking::spawn(move || agreement.copy().confirm(index)).await;
+                if let Ok(Err(error)) = cleared {
+                    tracing::warn!(%error, "cannot remove the file COPIED; trying again");
+                }
             }
             Finding::Diverged { index } => {
                 self.enter(Divergence {

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use quoin_proto::quoinpb::{StateHashBegin, command::Request};
-use quoin_state::agreement::{HashPair, Subject, Vote};
+use quoin_state::agreement::{HashPair, Subject};
 use quoin_state::replica::{Replica, TaskResult};
 
 /// Longest time that a start is held up. Hashing reads everything.
@@ -21,10 +21,6 @@ const DISPUTE_PATIENCE: Duration = Duration::from_secs(15);
 /// caught up.
 pub async fn check_initial_state(replica: &Replica) {
     if replica.quarantine.is_active() || replica.node.membership().len() <= 1 {
-        return;
-    }
-    if replica.is_undecided() {
-        tracing::warn!("initial corruption check is skipped: the states are known to differ");
         return;
     }
     tracing::info!(timeout = ?PATIENCE, "starting initial corruption check");
@@ -72,10 +68,6 @@ async fn compare(replica: &Replica) -> TaskResult {
 }
 
 async fn say(replica: &Replica, index: u64, value: u128) -> TaskResult {
-    let own = Vote::of_hash(replica.member_id, index, value);
-    let said = replica
-        .proposer
-        .propose(own.to_request(Subject::Hash))
-        .await;
-    Ok(said.map(drop)?)
+    let own = replica.agreement.own_hash(replica.member_id, index, value);
+    Ok(replica.vote(own, Subject::Hash).await?)
 }

@@ -62,7 +62,9 @@ pub(super) fn open(
     backend.note_log_directory(&config.wal_directory);
     // Rebuilding the stores reads key rows, and the values of leased keys.
     let stores = stand_on(config, backend.clone());
-    stores.map_err(|error| or_damage(config, &backend, error))
+    let stores = stores.map_err(|error| or_damage(config, &backend, error))?;
+    stores.agreement.copy().keep_in(&config.member_directory());
+    Ok(stores)
 }
 
 /// Names the backend's damage, if it has met any, as the cause of a failed start.

@@ -57,11 +57,9 @@ impl Archivist {
     /// it uploads just before it is lost.
     pub(super) async fn show_digest(&self) -> Result<(), Error> {
         if self.node.membership().len() > 1
-            && !self.is_undecided()
             && let Some(own) = self.agreement.own(self.member_id)
         {
-            let request = own.to_request(Subject::Digest);
-            self.proposer.propose(request).await?;
+            self.vote(own, Subject::Digest).await?;
         }
         Ok(())
     }

@@ -116,7 +116,8 @@ impl RepairService {
         let context = &self.context;
         if let Some(own) = context.agreement.own(context.header.member_id) {
             // Something to compare in an idle cluster too.
-            context.propose(own.to_request(Subject::Digest)).await?;
+            let voted = context.vote(own, Subject::Digest).await;
+            voted.map_err(|error| status::proposal(&error))?;
         }
         let deadline = Instant::now() + context.limits.timeout;
         loop {

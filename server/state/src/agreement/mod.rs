@@ -13,6 +13,7 @@
 //!   upload. On applying that entry, each member compares its own digest at the same index (`ring`
 //!   keeps recent ones) and proposes an objection if it differs. `ballots` finds the majority's
 //!   digest. Replicated state changes only through commands.
+//! - A state that came in a snapshot makes no majority until it is confirmed (`copy_mark`).
 //! - Hashes of the stored records (`hashes`, `duties/hashing`) are compared in the same way, over a
 //!   view that every member pins at the same entry.
 //! - A diverged member enters quarantine (`quarantine`). It writes a marker file, refuses clients,
@@ -23,6 +24,7 @@
 //!   (`raft/core/repair`). The log and the vote stay.
 
 mod ballots;
+mod copy_mark;
 mod hashes;
 mod quarantine;
 mod ring;
@@ -37,12 +39,14 @@ use quoin_store::{backend::Digest, mvcc::ReadTransaction};
 use tokio::sync::{Notify, watch};
 
 use self::{
-    ballots::{Ballots, PATIENCE},
+    ballots::{Ballots, PATIENCE, Reviewer},
     hashes::Hashes,
     ring::RING_ENTRIES_MAX,
 };
+use crate::proposal::Envelope;
 
 pub use ballots::{Finding, Vote};
+pub use copy_mark::CopyMark;
 pub(crate) use hashes::PinnedView;
 pub use hashes::value_of;
 pub use quarantine::QuarantineError;
@@ -60,6 +64,9 @@ const ASK_PAUSE: Duration = Duration::from_millis(50);
 /// may come ten minutes later, and only then is it waited for as in other disputes.
 const HASH_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_secs(600));
 
+/// A hash is of everything stored, and so has no beginning.
+const HASH_BASE: u64 = 0;
+
 /// Recent digests and what members say about them. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Agreement {
@@ -74,6 +81,7 @@ struct Inner {
     attention: Notify,
     /// Index and value of the last hash; index 0 for none.
     last_hashed: watch::Sender<(u64, u128)>,
+    copy: CopyMark,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +137,7 @@ impl Agreement {
                 state: Mutex::default(),
                 attention: Notify::new(),
                 last_hashed: watch::Sender::new((0, 0)),
+                copy: CopyMark::default(),
             }),
         };
         agreement.note(index, digest);
@@ -154,6 +163,16 @@ impl Agreement {
         state.hashes.forget();
         state.hash_ballots = Ballots::default();
         state.ring.push(index, digest);
+        self.inner.attention.notify_one();
+    }
+
+    /// Whether this member's state is an unconfirmed copy.
+    pub fn copy(&self) -> &CopyMark {
+        &self.inner.copy
+    }
+
+    fn is_copy(&self) -> bool {
+        self.inner.copy.since().is_some()
     }
 
     /// The entry at `log_index` says what a member has.
@@ -171,9 +190,9 @@ impl Agreement {
             }
         }
         state.is_base_unlike |= is_base_unlike;
-        let is_disputed = state.ballots.hear(vote, own, Instant::now());
+        let is_due = state.ballots.hear(vote, own, Instant::now());
         drop(state);
-        if is_disputed || is_base_unlike {
+        if is_due || is_base_unlike {
             self.inner.attention.notify_one();
         }
     }
@@ -262,9 +281,9 @@ impl Agreement {
         let own = state.hashes.get(vote.index);
         let is_different = own.is_some_and(|own| own != vote.value);
         state.differences_count += u64::from(is_different);
-        let is_disputed = state.hash_ballots.hear(vote, own, Instant::now());
+        let is_due = state.hash_ballots.hear(vote, own, Instant::now());
         drop(state);
-        if is_disputed {
+        if is_due {
             self.inner.attention.notify_one();
         }
     }
@@ -275,26 +294,21 @@ impl Agreement {
     }
 
     /// What is to be done, each thing once; see [`Finding`].
-    pub fn review(
-        &self,
-        own_id: u64,
-        voters: &BTreeSet<u64>,
-        is_mute: bool,
-    ) -> Vec<(Subject, Finding)> {
+    pub fn review(&self, member_id: u64, voters: &BTreeSet<u64>) -> Vec<(Subject, Finding)> {
         let mut state = self.inner.state.lock();
         let now = Instant::now();
-        let digests = &mut state.ballots;
-        let digests = digests.review(own_id, voters, is_mute, now, PATIENCE);
-        let hashes = &mut state.hash_ballots;
-        let hashes = hashes.review(own_id, voters, is_mute, now, HASH_PATIENCE);
+        let mut reviewer = Reviewer {
+            member_id,
+            is_copy: self.is_copy(),
+            answers_copies: false,
+        };
+        let hashes = (state.hash_ballots).review(reviewer, voters, now, HASH_PATIENCE);
+        // Equal digests would confirm a copy of stored data that is in dispute.
+        reviewer.answers_copies = !state.hash_ballots.is_undecided(voters);
+        let digests = state.ballots.review(reviewer, voters, now, PATIENCE);
         let digests = digests.into_iter().map(|found| (Subject::Digest, found));
         let hashes = hashes.into_iter().map(|found| (Subject::Hash, found));
         digests.chain(hashes).collect()
-    }
-
-    /// Digests have differed a moment ago, and neither a majority nor an alarm has followed yet.
-    pub(crate) fn is_disputed(&self) -> bool {
-        self.inner.state.lock().ballots.is_open(Instant::now())
     }
 
     /// CORRUPT is raised for this id, which settles what was owed for it so far.
@@ -320,7 +334,19 @@ impl Agreement {
             index,
             base: digest.base?,
             value: digest.value,
+            is_copy: self.is_copy(),
         })
+    }
+
+    /// How this member says that it has stored `value` after the entry at `index`.
+    pub fn own_hash(&self, member_id: u64, index: u64, value: u128) -> Vote {
+        Vote {
+            member_id,
+            index,
+            base: HASH_BASE,
+            value,
+            is_copy: self.is_copy(),
+        }
     }
 
     /// Something was applied since digests were last compared.
@@ -369,42 +395,41 @@ impl Vote {
     }
 
     /// The command that says it.
-    pub fn to_request(self, subject: Subject) -> Request {
-        match subject {
+    pub fn to_envelope(self, subject: Subject) -> Envelope {
+        let request = match subject {
             Subject::Digest => Request::StateDigest(self.to_command()),
             Subject::Hash => Request::StateHash(StateHash {
                 member_id: self.member_id,
                 index: self.index,
                 hash: self.value.to_le_bytes().to_vec().into(),
             }),
-        }
+        };
+        let mut envelope = Envelope::internal(request);
+        envelope.is_copy = self.is_copy;
+        envelope
     }
 
     /// From the log; `None` if the hash is none.
-    pub(crate) fn from_hash(command: &StateHash) -> Option<Self> {
+    pub(crate) fn from_hash(command: &StateHash, is_copy: bool) -> Option<Self> {
         let value = <[u8; 16]>::try_from(&command.hash[..]).ok()?;
-        let value = u128::from_le_bytes(value);
-        Some(Self::of_hash(command.member_id, command.index, value))
-    }
-
-    /// About what is stored: a hash is of everything, and so has no beginning.
-    pub fn of_hash(member_id: u64, index: u64, value: u128) -> Self {
-        Self {
-            member_id,
-            index,
-            base: 0,
-            value,
-        }
+        Some(Self {
+            member_id: command.member_id,
+            index: command.index,
+            base: HASH_BASE,
+            value: u128::from_le_bytes(value),
+            is_copy,
+        })
     }
 
     /// From the log; `None` if the digest is none.
-    pub(crate) fn from_command(command: &StateDigest) -> Option<Self> {
+    pub(crate) fn from_command(command: &StateDigest, is_copy: bool) -> Option<Self> {
         let value = <[u8; 16]>::try_from(&command.digest[..]).ok()?;
         Some(Self {
             member_id: command.member_id,
             index: command.index,
             base: command.base,
             value: u128::from_le_bytes(value),
+            is_copy,
         })
     }
 }
@@ -425,6 +450,7 @@ mod tests {
             index,
             base,
             value,
+            is_copy: false,
         }
     }
 
@@ -432,16 +458,16 @@ mod tests {
     fn commands_read_back_as_written_and_short_digests_are_none() {
         let vote = vote(u64::MAX, 7, u128::MAX - 5);
         let mut command = vote.to_command();
-        assert_eq!(Vote::from_command(&command), Some(vote));
+        assert_eq!(Vote::from_command(&command, false), Some(vote));
         command.digest.truncate(15);
-        assert_eq!(Vote::from_command(&command), None);
+        assert_eq!(Vote::from_command(&command, false), None);
         let vote = Vote { base: 0, ..vote };
-        let Request::StateHash(mut command) = vote.to_request(Subject::Hash) else {
+        let Some(Request::StateHash(mut command)) = vote.to_envelope(Subject::Hash).request else {
             panic!("another command");
         };
-        assert_eq!(Vote::from_hash(&command), Some(vote));
+        assert_eq!(Vote::from_hash(&command, false), Some(vote));
         command.hash.truncate(15);
-        assert_eq!(Vote::from_hash(&command), None);
+        assert_eq!(Vote::from_hash(&command, false), None);
     }
 
     #[test]

@@ -264,7 +264,7 @@ impl Applier {
             Request::Alarm(request) => self.alarm(context, request),
             Request::MemberAttributes(attributes) => self.publish(context, attributes.clone()),
             Request::ClusterVersion(version) => self.decide_version(context, version.clone()),
-            Request::StateDigest(digest) => self.hear(context, digest),
+            Request::StateDigest(digest) => self.hear(context, digest, envelope.is_copy),
             Request::DigestBegin(_) => {
                 context.tx.begin_digest();
                 Ok(Outcome::Done)
@@ -275,7 +275,7 @@ impl Applier {
                 Ok(Outcome::Done)
             }
             Request::StateHash(hash) => {
-                let vote = Vote::from_hash(hash).ok_or(ApplyError::Unknown)?;
+                let vote = Vote::from_hash(hash, envelope.is_copy).ok_or(ApplyError::Unknown)?;
                 self.state.agreement.hear_hash(vote);
                 Ok(Outcome::Done)
             }
@@ -431,8 +431,8 @@ impl Applier {
     }
 
     /// What a member has at some index: compared, and without effect on the state.
-    fn hear(&self, context: &EntryContext<'_>, digest: &StateDigest) -> Reply {
-        let vote = Vote::from_command(digest).ok_or(ApplyError::Unknown)?;
+    fn hear(&self, context: &EntryContext<'_>, digest: &StateDigest, is_copy: bool) -> Reply {
+        let vote = Vote::from_command(digest, is_copy).ok_or(ApplyError::Unknown)?;
         let (own_id, agreement) = (self.parts.member_id, &self.state.agreement);
         agreement.hear(own_id, context.index, vote);
         Ok(Outcome::Done)

@@ -181,6 +181,9 @@ impl Applier {
             .into_any()
             .downcast::<Incoming>()
             .map_err(|_other| StateMachineError::new("snapshot was received elsewhere"))?;
+        let log_id = applied.log_id.unwrap_or_default();
+        let marked = self.state.agreement.copy().set(log_id.index);
+        marked.map_err(|error| failed(format!("cannot write the file COPIED: {error}")))?;
         self.entered_term = None;
         self.state.store.hold_readers();
         failpoint!("apply-install-before-backend", |text| Err(
@@ -214,7 +217,6 @@ impl Applier {
         self.parts
             .compaction
             .schedule_again(self.state.store.compact_revision());
-        let log_id = applied.log_id.unwrap_or_default();
         let digest = self.state.backend.read().digest();
         self.state.agreement.restart(log_id.index, digest);
         self.parts.applied.publish(log_id.index, log_id.term);

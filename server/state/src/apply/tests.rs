@@ -390,16 +390,18 @@ fn digests_in_the_log_are_compared_and_change_nothing_but_the_place_in_it() {
         member_id: 8,
         ..vote
     };
-    bed.apply(vec![vote.to_request(Subject::Digest)], 1);
+    bed.apply_frame(frame_of([vote.to_envelope(Subject::Digest)]), 1)
+        .unwrap();
     assert_eq!(bed.agreement.tally().equal_index, 1);
-    bed.apply(vec![other.to_request(Subject::Digest)], 1);
+    bed.apply_frame(frame_of([other.to_envelope(Subject::Digest)]), 1)
+        .unwrap();
     assert_eq!(bed.agreement.tally().differences_count, 1);
     assert_eq!(bed.store.revision(), 2);
     assert_eq!(own(&bed).map(|own| own.0), Some(3));
     // This member's digest is what the first one said: it has nothing to reproach
     // itself with, and says so.
     let voters = [2, 8, 9].into();
-    let found = bed.agreement.review(2, &voters, false);
+    let found = bed.agreement.review(2, &voters);
     let said = Vote {
         member_id: 2,
         ..vote
@@ -481,17 +483,20 @@ fn a_hash_is_of_everything_up_to_the_end_of_its_entry() {
         index: 2,
         base: 0,
         value: 1,
+        is_copy: false,
     };
-    beds[0].apply(vec![other.to_request(Subject::Hash)], 1);
+    beds[0]
+        .apply_frame(frame_of([other.to_envelope(Subject::Hash)]), 1)
+        .unwrap();
     let voters = [2, 8, 9].into();
-    assert_eq!(beds[0].agreement.review(2, &voters, false), vec![]);
+    assert_eq!(beds[0].agreement.review(2, &voters), vec![]);
     assert!(beds[0].agreement.hashed(2, 0, hashes[0]));
     let said = Vote {
         member_id: 2,
         value: hashes[0],
         ..other
     };
-    let found = beds[0].agreement.review(2, &voters, false);
+    let found = beds[0].agreement.review(2, &voters);
     assert_eq!(found, vec![(Subject::Hash, Finding::Say(said))]);
 }
 

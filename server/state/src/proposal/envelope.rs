@@ -52,6 +52,9 @@ pub struct Envelope {
     /// Unless 0, the command finalizes the formats of this level.
     #[prost(uint32, tag = "108")]
     pub(crate) level: u32,
+    /// The digest or hash is that of an unconfirmed copy. Releases before 0.12.16 skip this.
+    #[prost(bool, tag = "109")]
+    pub(crate) is_copy: bool,
 }
 
 /// See [`Envelope::changes`].

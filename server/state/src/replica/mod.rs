@@ -6,15 +6,15 @@ mod terms;
 
 use std::ops::Deref;
 
-use quoin_base::task_set::TaskSet;
+use quoin_base::{budget::Client, task_set::TaskSet};
 use quoin_proto::{etcdserverpb::Member, quoinapipb::MovePhase};
 use quoin_raft::{Node, Quorums};
 use tokio::sync::watch;
 
-use crate::agreement::Quarantine;
+use crate::agreement::{Quarantine, Subject, Vote};
 use crate::apply::{CompactionWatch, State};
 use crate::cluster::Feature;
-use crate::proposal::{Applied, LeaderView, Proposer, ReadGate};
+use crate::proposal::{Applied, LeaderView, ProposalError, Proposer, ReadGate};
 pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
 pub use survivor::SurvivorNote;
 pub use terms::{Phases, TaskResult, Terms};
@@ -54,10 +54,14 @@ impl Replica {
         Terms::of(self, phases)
     }
 
-    /// Whether states differ and no majority has said which is right. No member begins a comparison
-    /// then, because a copy of the leader's state would vote for it.
-    pub fn is_undecided(&self) -> bool {
-        self.alarms.is_tied() || self.agreement.is_disputed()
+    /// Puts a digest or hash of this member into the log, and waits until it is applied here.
+    ///
+    /// # Errors
+    /// As [`Proposer::propose`].
+    pub async fn vote(&self, vote: Vote, subject: Subject) -> Result<(), ProposalError> {
+        let command = vote.to_envelope(subject);
+        let (reply, _times) = self.proposer.submit(Client::INTERNAL, command).await?;
+        Ok(reply.map(drop)?)
     }
 
     /// The term in which this member leads.
