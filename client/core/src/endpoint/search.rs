@@ -344,14 +344,15 @@ impl Searcher {
             && race.began.elapsed() >= PATIENCE_MAX * 2;
         if let Some((other, only_lacks_leader)) = race.fallback.take()
             && (race.in_use.is_none() || is_useless && only_lacks_leader)
+            && (race.standby.is_none() || only_lacks_leader)
         {
             other.judge(&[Standing::Trusted], Standing::Tolerated);
             self.adopt(&other);
             (race.in_use, race.has_failed) = (Some(other), false);
         } else if let (Some(connection), Some(_)) = (&race.in_use, &race.refusal)
             && self.has_tried_all(race)
-            // A watcher would give up at this member, although the search will soon take that one.
-            && !(race.standby.is_some() && race.refusal.as_ref().is_some_and(is_leaderless))
+            // A call would give up at this member, although the search will soon take that one.
+            && race.standby.is_none()
         {
             connection.judge(&[Standing::Doubted, Standing::Failed], Standing::Tolerated);
             race.has_failed = false;
