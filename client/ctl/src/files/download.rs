@@ -107,7 +107,10 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
     let moving = timeout(limit, client.move_status(MoveStatusRequest {})).await;
     let is_etcd = !matches!(moving, Ok(Ok(_)));
     let problem = if status.is_ok_and(|it| has_corrupt_alarm(&it, is_etcd)) {
-        "the member has the alarm CORRUPT, which is also the fence of a migrated etcd"
+        match is_etcd {
+            true => "the member has the alarm CORRUPT, which is also the fence of a migrated etcd",
+            false => "the member has the alarm CORRUPT, and may be the wrong side of a tie",
+        }
     } else if matches!(moving, Ok(Ok(status)) if may_lag(&status)) {
         "another cluster takes the writes (see `quoinctl move status`)"
     } else if let Ok(Ok(_)) = timeout(limit, client.get("health")).await {

@@ -421,6 +421,10 @@ impl Findings {
         if metrics.is_set("quoin_archive_check_failing") {
             let problem = "an unattended restore would not bring this cluster back";
             let next = match metrics.value("quoin_archive_owner") {
+                Some(0.0) if metrics.value("quoin_archive_revision") == Some(0.0) => {
+                    "wait for the first base of this cluster's timeline. If it does not come, \
+                     read the leader's log"
+                }
                 Some(0.0) => {
                     "this cluster does not own the archive; find its timeline with 'quoinctl \
                      archive list URL', and run 'quoinctl archive take-over URL --timeline=ID' if \

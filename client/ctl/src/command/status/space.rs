@@ -88,6 +88,14 @@ fn advice_for_data(survey: &Survey) -> String {
              and then compact; see 'quoinctl move status'. {largest}"
         );
     }
+    let compacted = |it: &Answer| it.metrics.value("etcd_debugging_mvcc_compact_revision");
+    if (survey.answers()).any(|it| compacted(it) >= Some(revision as f64)) {
+        return format!(
+            "run 'quoinctl defrag --cluster', since the history is compacted. If that frees too \
+             little, delete keys and compact, or {RAISE}. The keys of the last deletion take room \
+             until a later revision is compacted. {largest}"
+        );
+    }
     format!(
         "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
          archive still needs it, and on etcd also 'quoinctl defrag --cluster'. If that frees too \

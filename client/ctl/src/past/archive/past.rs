@@ -142,7 +142,10 @@ impl ArchivedPast {
         }
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
-            crate::complain("That timeline is of another cluster, or from before a restore.");
+            crate::complain(match catalog.is_distrusted {
+                true => "This cluster does not write that timeline.",
+                false => "That timeline is of another cluster, or from before a restore.",
+            });
         }
         Ok(State::Saved(pairs, point.position.revision))
     }
