@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, SourceKind};
-use quoin_state::{moving::MoveStep, replica::Phases};
+use quoin_state::{agreement::Subject, moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -16,6 +16,9 @@ use crate::{inbound, notes::Note, release, session::Session, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
+
+/// A member with another digest objects as soon as it has applied the leader's.
+const OBJECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// A promotion's own bump covers a smaller lead of the source many times over.
 const BUMP_MIN: i64 = 100_000_000;
@@ -155,11 +158,26 @@ async fn run_session(
         failed = running => failed,
         () = session.ended.cancelled() => return Ok(()),
     };
-    if let Error::Diverged(_) = error {
+    if matches!(error, Error::Diverged(_)) && is_undisputed(local).await {
         tracing::error!(%error, "this cluster stops following; see `quoinctl move status`");
         session.commit(MoveStep::Halt(error.to_string())).await?;
     }
     Err(error)
+}
+
+/// Whether no other member objects to this leader's state. If that is the wrong one, a halt would
+/// blame the source, and outlast the repair.
+async fn is_undisputed(local: &Local) -> bool {
+    if local.node.membership().len() <= 1 {
+        return true;
+    }
+    if let Some(own) = local.agreement.own(local.member_id) {
+        if local.vote(own, Subject::Digest).await.is_err() {
+            return false;
+        }
+        tokio::time::sleep(OBJECTION_WAIT).await;
+    }
+    !(local.agreement.is_disputed() || local.alarms.is_tied() || local.quarantine.is_active())
 }
 
 fn duty(local: &Local) -> Duty {
