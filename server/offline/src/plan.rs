@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quoin_base::error_chain::error_chain;
-use quoin_state::agreement::Quarantine;
+use quoin_state::agreement::{CopyMark, Quarantine};
 use quoin_store::backend;
 
 use crate::{
@@ -153,7 +153,9 @@ impl Plan {
             .filter(|(position, _)| is_behind && *position != freshest)
             .and(survivors.get(freshest))
             .map(|survivor| unreached(&survivor.report, common_index));
+        let is_tied = chosen.as_ref().is_some_and(|(_, it)| it.alarms.is_tied());
         let doubt = fork.clone().or_else(|| match &survivors[..] {
+            _ if is_tied => Some("the members' states were tied, and this one may be wrong".into()),
             [only] if only.is_quarantined => {
                 Some("the state is in quarantine, and may be wrong".into())
             }
@@ -197,10 +199,23 @@ impl Plan {
     /// Why the chosen state may be the wrong one of two, if most do not agree with it.
     pub(crate) fn disputed(&self) -> Option<String> {
         let chosen = self.chosen()?;
+        // Digests of different entries cannot be compared, but the members have done that.
+        if self.state()?.alarms.is_tied()
+            && let Some(other) =
+                (self.reports()).find(|it| it.is_usable && it.digest != chosen.digest)
+        {
+            return Some(format!(
+                "the members' states were tied (CORRUPT with member id 0), so {} or {} may be the \
+                 wrong one; give only the directory whose state is right",
+                chosen.directory.display(),
+                other.directory.display(),
+            ));
+        }
         let other = self.reports().find(|other| contradict(chosen, other))?;
         let agree = |report: &Report| {
-            let same = self.reports().filter(|other| other.digest == report.digest);
-            same.count()
+            let same = (self.survivors.iter()).filter(|it| it.report.digest == report.digest);
+            same.filter(|it| !CopyMark::is_in(&it.member_directory))
+                .count()
         };
         if agree(chosen) > agree(other) {
             return None;

@@ -11,6 +11,7 @@ use quoin_base::{error_chain::error_chain, telemetry::metrics::Metrics};
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
 use quoin_state::{
+    alarm::Alarms,
     apply::{self, Applier, Parts},
     auth::AuthStore,
     cluster::{Cluster, member_row},
@@ -38,6 +39,7 @@ pub(crate) struct State {
     pub(crate) store: Store,
     cluster: Cluster,
     moving: Moving,
+    pub(crate) alarms: Alarms,
     pub(crate) engine: Option<EngineKind>,
     /// Last entry that the checkpoint holds.
     pub(crate) checkpoint: Position,
@@ -134,6 +136,7 @@ impl State {
             store,
             cluster: parts.cluster,
             moving: parts.moving,
+            alarms: parts.alarms,
             engine,
             checkpoint,
             last: checkpoint,

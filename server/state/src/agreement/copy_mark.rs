@@ -23,10 +23,13 @@ pub struct CopyMark {
 impl CopyMark {
     /// Reads the mark from a member's directory, and keeps it there from now on. Blocks.
     pub fn keep_in(&self, directory: &Path) {
-        let path = directory.join(FILE_NAME);
-        // A member that cannot tell whether it holds a copy must not count as a witness.
-        *self.since.lock() = path.try_exists().unwrap_or(true).then_some(0);
-        *self.file.lock() = Some(path);
+        *self.since.lock() = Self::is_in(directory).then_some(0);
+        *self.file.lock() = Some(directory.join(FILE_NAME));
+    }
+
+    /// Whether a member's directory has the mark, or may have it. Blocks.
+    pub fn is_in(directory: &Path) -> bool {
+        directory.join(FILE_NAME).try_exists().unwrap_or(true)
     }
 
     /// The index at which the state was copied, unless it has been confirmed since.
