@@ -2,13 +2,17 @@
 
 use std::path::PathBuf;
 
+use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::start_follower;
 use quoin_tests::{http, wait};
 
 use crate::client_tls::{command, finish, succeed};
 use crate::digest::{plant, repair, wait_alarms, wait_quarantined};
+use crate::recover::{recovered, refusal};
 use crate::recovery_recorded::recording;
-use crate::support::{CALM, assert_members_agree, get, put};
+use crate::support::{CALM, assert_members_agree, get, put, put_request, revision};
 use crate::wrong_data::copy;
 
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
@@ -101,6 +105,77 @@ async fn a_copy_of_the_wrong_leader_does_not_outvote_the_right_member() {
     }
     tie.run(tie.right, "alarm disarm");
     put(&tie.cluster, tie.right, "key", "goes on").await;
+}
+
+#[tokio::test]
+async fn one_side_of_a_tie_is_neither_overwritten_nor_passed_over_by_a_recovery() {
+    let mut tie = Tie::prepare(&[SHORT_LOG[0], SHORT_LOG[1], "--state-digest-interval=0"]).await;
+    tie.diverge().await;
+    let right_revision = revision(&tie.cluster, tie.right).await;
+    tie.hear_the_copy().await;
+    let Tie {
+        mut cluster,
+        wrong,
+        right,
+        ..
+    } = tie;
+    cluster.terminate(right).await.unwrap();
+    let index = cluster.status(wrong).await.unwrap().raft_index;
+    for _ in 0..50 {
+        let refused = cluster.kv(wrong).unwrap().put(put_request("a", "")).await;
+        assert_eq!(refused.unwrap_err().code(), tonic::Code::DataLoss);
+    }
+    assert!(cluster.status(wrong).await.unwrap().raft_index < index + 10);
+    // These calls do go through the log.
+    let mut client = MaintenanceClient::new(cluster.channel(wrong).unwrap());
+    for _ in 0..100 {
+        let disarm = AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id: 1,
+            alarm: AlarmType::Nospace.into(),
+        };
+        client.alarm(disarm).await.unwrap();
+    }
+    cluster.start_member(right).unwrap();
+    let process = cluster.process(right).unwrap();
+    let refused = process.wait_output("one side of a tie", wait::DEADLINE);
+    refused.await.unwrap();
+
+    cluster.kill_all().unwrap();
+    let [right, wrong] = [right, wrong].map(|it| cluster.member(it).unwrap().data.clone());
+    let fresh = right.with_extension("new");
+    let [one, other, fresh] = [&right, &wrong, &fresh].map(|it| it.to_str().unwrap());
+    let peer_url = "--initial-advertise-peer-urls=http://127.0.0.1:1";
+    let refused = refusal(&[
+        "recover",
+        "--apply",
+        peer_url,
+        "--data-dir",
+        fresh,
+        one,
+        other,
+    ]);
+    assert!(refused.contains("give only the directory"), "{refused}");
+    let (_, text) = recovered(&[&right], &["--accept-missing-writes", "--bump-revision=0"]);
+    let expected = format!("at revision {right_revision},");
+    assert!(text.contains(&expected), "{text}");
+}
+
+#[tokio::test]
+async fn a_client_of_a_standby_passes_over_a_quarantined_member() {
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    let options = Options::new(3).flags(["--state-digest-interval=200ms"]);
+    let standby = start_follower(options, &primary.urls()).await.unwrap();
+    let wrong = (standby.wait_leader().await.unwrap() + 1) % 3;
+    let port = standby.member(wrong).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    put(&primary, 0, "key", "diverges").await;
+    wait_quarantined(&standby, wrong).await;
+    let urls = [0, 1, 2].map(|it| standby.url((wrong + it) % 3)).join(",");
+    succeed(&mut command(&format!(
+        "--endpoints={urls} --command-timeout=60s alarm list"
+    )));
 }
 
 #[tokio::test]

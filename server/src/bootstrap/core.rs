@@ -92,6 +92,7 @@ impl Plan {
                     None => config.warning_unary_request_duration / 2,
                 },
             ),
+            quarantine: Some(stores.quarantine.clone()),
             quota_bytes: (config.quota != Quota::Disabled).then(|| config.quota.bytes_max()),
             warn_apply_above: config.warning_apply_duration,
             ..Parts::new(stores, owner, Arc::clone(&metrics))

@@ -150,6 +150,9 @@ impl Context {
         let timer = durations.timer(started);
         let (result, times) = match self.moving.may_refuse_writes() {
             true => Box::pin(self.write_during_move(call, request)).await,
+            false if self.alarms.corrupt() && Box::pin(self.is_still_corrupt()).await => {
+                (Err(status::corrupt()), Times::default())
+            }
             false => {
                 let (result, times) = flatten(
                     (self.proposer)
@@ -169,6 +172,13 @@ impl Context {
             notes.stages = Some((started, stages.list()));
         });
         result
+    }
+
+    /// Apply would refuse the write too. But clients' retries would then push the log past a member
+    /// that is down, whose state the operator needs to end a tie.
+    async fn is_still_corrupt(&self) -> bool {
+        // Another member may have acknowledged the disarming.
+        self.linearize().await.is_ok() && self.alarms.corrupt()
     }
 
     /// Refuses what would go over the quota, and raises the alarm.

@@ -8,12 +8,12 @@
 //! An unconfirmed copy (`copy_mark`) is no witness, so its vote makes no majority. It votes in every
 //! ballot, and the others answer it. A majority of witnesses confirms it, or all voters together.
 //!
-//! All of this is soft state: losing it costs a comparison, never a decision.
+//! All of this is soft state. A restart loses a dispute for good only if the other party is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Ballots kept; the oldest index goes first.
+/// Ballots kept.
 const BALLOTS_MAX: usize = 8;
 
 /// How long a dispute stays open for members that say nothing.
@@ -82,6 +82,8 @@ struct Ballot {
     votes: BTreeMap<u64, u128>,
     /// The members that have voted as unconfirmed copies.
     copies: BTreeSet<u64>,
+    /// The voters at any of its reviews. Removing one of them settles no dispute.
+    electors: BTreeSet<u64>,
     /// What this member has, if it still knew when the ballot opened.
     own: Option<u128>,
     /// When two votes, or a vote and `own`, were first seen to differ.
@@ -91,7 +93,7 @@ struct Ballot {
     right: Option<u128>,
     /// Members told of as dissenting.
     reported: BTreeSet<u64>,
-    /// The ids of the CORRUPT alarms since it opened, which an operator may have cleared by now.
+    /// The ids of the CORRUPT alarms that were raised or cleared since it opened.
     alarmed: BTreeSet<u64>,
     is_reported_undecided: bool,
 }
@@ -109,6 +111,7 @@ impl Ballots {
             base: vote.base,
             votes: BTreeMap::new(),
             copies: BTreeSet::new(),
+            electors: BTreeSet::new(),
             own,
             disputed: None,
             right: None,
@@ -128,14 +131,12 @@ impl Ballots {
         is_due
     }
 
-    /// Who says nothing is waited for once, not anew with each comparison.
+    /// The oldest open dispute stays, so that later comparisons neither hide it nor delay its alarm.
     fn forget_oldest(&mut self) {
-        let oldest = self.ballots.pop_first();
-        let oldest = oldest.filter(|(_, ballot)| ballot.right.is_none());
-        let since = oldest.and_then(|(_, ballot)| ballot.disputed);
-        if let (Some(since), Some(mut next)) = (since, self.ballots.first_entry()) {
-            let next = next.get_mut();
-            next.disputed = next.disputed.map(|at| at.min(since));
+        let kept = self.open_disputes().last().map(|(index, _)| *index);
+        let oldest = self.ballots.keys().find(|index| Some(**index) != kept);
+        if let Some(index) = oldest.copied() {
+            self.ballots.remove(&index);
         }
     }
 
@@ -148,17 +149,23 @@ impl Ballots {
         ballot.look_for_dispute(now)
     }
 
-    /// The index of the newest ballot with a result, which supersedes the undecided ones before it.
+    /// The index of the newest dispute that a majority has decided. It supersedes those before it.
     fn decided_index(&self) -> Option<u64> {
-        let decided = self.ballots.iter().rfind(|(_, it)| it.right.is_some());
+        let mut ballots = self.ballots.iter();
+        let decided = ballots.rfind(|(_, it)| it.disputed.is_some() && it.right.is_some());
         decided.map(|(index, _)| *index)
     }
 
-    /// Whether voters differ, and no majority has decided since.
-    pub(super) fn is_undecided(&self, voters: &BTreeSet<u64>) -> bool {
-        let open = self.ballots.values().rev();
-        let mut open = open.take_while(|ballot| ballot.right.is_none());
-        open.any(|ballot| ballot.differs(voters))
+    /// The disputes that have led to neither a majority nor a tie's alarm, the newest first.
+    fn open_disputes(&self) -> impl Iterator<Item = (&u64, &Ballot)> {
+        let decided = self.decided_index();
+        let later = self.ballots.iter().rev();
+        let later = later.take_while(move |(index, _)| Some(**index) > decided);
+        later.filter(|(_, ballot)| ballot.is_open())
+    }
+
+    pub(super) fn has_open_dispute(&self) -> bool {
+        self.open_disputes().next().is_some()
     }
 
     pub(super) fn note_alarm(&mut self, member_id: u64) {
@@ -194,9 +201,9 @@ impl Ballots {
                 ballot.review(*index, reviewer, voters, &mut findings);
             }
         }
-        let open = self.ballots.iter_mut().rev();
-        for (index, ballot) in open.take_while(|(_, ballot)| ballot.right.is_none()) {
-            if let Some(since) = ballot.disputed {
+        let decided = self.decided_index();
+        for (index, ballot) in &mut self.ballots {
+            if let Some(since) = ballot.disputed.filter(|_| Some(*index) > decided) {
                 let is_late = now.duration_since(since) >= patience;
                 ballot.give_up(*index, voters, is_late, &mut findings);
             }
@@ -224,6 +231,7 @@ impl Ballot {
         findings: &mut Vec<Finding>,
     ) {
         let own_id = reviewer.member_id;
+        self.electors.extend(voters);
         if let Some(value) = self.own
             && (self.disputed.is_some() || reviewer.answers_copies)
             && !self.votes.contains_key(&own_id)
@@ -265,10 +273,18 @@ impl Ballot {
         findings: &mut Vec<Finding>,
     ) {
         let is_over = self.all_said(voters) || is_late;
-        if is_over && self.differs(voters) {
+        if is_over && self.differs(&self.electors) {
             let is_new = !std::mem::replace(&mut self.is_reported_undecided, true);
             findings.extend(is_new.then_some(Finding::Undecided { index }));
         }
+    }
+
+    /// Whether it waits for a majority or an alarm. Neither comes of a stranger's dissent.
+    fn is_open(&self) -> bool {
+        let is_elector = |member| self.electors.is_empty() || self.electors.contains(member);
+        let votes = self.votes.iter().filter(|(member, _)| is_elector(*member));
+        let values = BTreeSet::from_iter(votes.map(|(_, value)| *value).chain(self.own));
+        values.len() > 1 && !self.alarmed.contains(&0)
     }
 
     fn all_said(&self, voters: &BTreeSet<u64>) -> bool {

@@ -101,12 +101,12 @@ fn a_tie_is_owed_its_alarm_until_that_is_raised_or_a_majority_agrees() {
     };
     let (mut raised, mut decided) = (tied(), tied());
     raised.note_alarm(0);
-    assert!(raised.is_undecided(&voters));
+    assert!(!raised.has_open_dispute() && decided.has_open_dispute());
     assert_eq!(raised.owed_alarms().count(), 0);
     decided.hear(vote(3, 9), Some(9), start);
     decided.review(witness(2), &voters, start + PATIENCE, PATIENCE);
     assert_eq!(Vec::from_iter(decided.owed_alarms()), [(1, 5)]);
-    assert!(!decided.is_undecided(&voters));
+    assert!(!decided.has_open_dispute());
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_silent_member_is_not_waited_for_anew_with_each_comparison() {
     }
     let found = ballots.review(witness(1), &voters(3), now + PATIENCE, PATIENCE);
     assert!(
-        found.contains(&Finding::Undecided { index: 1 }),
+        found.contains(&Finding::Undecided { index: 0 }),
         "{found:?}"
     );
 }
@@ -323,4 +323,28 @@ fn a_later_majority_supersedes_a_dispute_that_a_voter_has_missed() {
     let found = ballots.review(witness(2), &voters(3), now + PATIENCE, PATIENCE);
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!(Vec::from_iter(ballots.owed_alarms()), [(1, 6)]);
+}
+
+#[test]
+fn a_dispute_outlasts_the_removal_of_one_party_and_the_agreement_of_the_rest() {
+    let (mut ballots, now) = (Ballots::default(), Instant::now());
+    for said in [vote(3, 8), vote(1, 9)] {
+        ballots.hear(said, Some(9), now);
+    }
+    assert_eq!(ballots.review(witness(1), &voters(3), now, PATIENCE), []);
+    for index in 6..6 + 2 * BALLOTS_MAX as u64 {
+        let is_copy = true;
+        for said in [
+            vote(1, 9),
+            Vote {
+                is_copy,
+                ..vote(2, 9)
+            },
+        ] {
+            ballots.hear(Vote { index, ..said }, Some(9), now);
+        }
+    }
+    let found = ballots.review(witness(1), &voters(2), now + PATIENCE, PATIENCE);
+    assert_eq!(found, [UNDECIDED]);
+    assert_eq!(Vec::from_iter(ballots.owed_alarms()), [(0, 5)]);
 }

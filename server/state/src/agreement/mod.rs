@@ -304,14 +304,19 @@ impl Agreement {
         };
         let hashes = (state.hash_ballots).review(reviewer, voters, now, HASH_PATIENCE);
         // Equal digests would confirm a copy of stored data that is in dispute.
-        reviewer.answers_copies = !state.hash_ballots.is_undecided(voters);
+        reviewer.answers_copies = !state.hash_ballots.has_open_dispute();
         let digests = state.ballots.review(reviewer, voters, now, PATIENCE);
         let digests = digests.into_iter().map(|found| (Subject::Digest, found));
         let hashes = hashes.into_iter().map(|found| (Subject::Hash, found));
         digests.chain(hashes).collect()
     }
 
-    /// CORRUPT is raised for this id, which settles what was owed for it so far.
+    /// Digests differ, and neither a majority nor a tie's alarm has followed yet.
+    pub fn is_disputed(&self) -> bool {
+        self.inner.state.lock().ballots.has_open_dispute()
+    }
+
+    /// CORRUPT is raised for this id, or a tie is disarmed. That settles what was owed for it so far.
     pub fn note_alarm(&self, member_id: u64) {
         let mut state = self.inner.state.lock();
         state.ballots.note_alarm(member_id);

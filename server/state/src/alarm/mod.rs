@@ -119,7 +119,7 @@ impl Alarms {
     }
 
     /// Some member's data differs, and it is not known that others are sound.
-    pub(crate) fn corrupt(&self) -> bool {
+    pub fn corrupt(&self) -> bool {
         self.is_active(AlarmType::Corrupt)
     }
 

@@ -416,6 +416,9 @@ impl Applier {
                 vec![subject]
             }
             Ok(AlarmAction::Deactivate) if alarms.deactivate(&subject) => {
+                if (request.member_id, request.alarm) == (0, AlarmType::Corrupt as i32) {
+                    self.state.agreement.note_alarm(0);
+                }
                 context
                     .tx
                     .delete_row(Table::Alarm, &alarm::row_key(&subject));

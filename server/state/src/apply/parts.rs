@@ -6,6 +6,7 @@ use quoin_base::telemetry::metrics::Metrics;
 use quoin_store::backend;
 
 use super::{CompactionWatch, State};
+use crate::agreement::Quarantine;
 use crate::proposal::{Applied, Registry};
 use crate::watch::{self, Hub};
 
@@ -24,6 +25,8 @@ pub struct Parts {
     pub applied: Applied,
     /// Publishes the progress of compactions.
     pub compaction: CompactionWatch,
+    /// `None` where no member runs.
+    pub quarantine: Option<Quarantine>,
     /// `--quota-backend-bytes` resolved; decides answers and alarms only.
     pub quota_bytes: Option<u64>,
     /// The member's metrics.
@@ -44,6 +47,7 @@ impl Parts {
             registry: Registry::new(owner.member_id, 1, Duration::MAX),
             applied: Applied::new(index, term),
             compaction: CompactionWatch::new(state.store.compact_revision()),
+            quarantine: None,
             quota_bytes: None,
             metrics,
             warn_apply_above: Duration::MAX,

@@ -11,6 +11,7 @@ use quoin_store::{
 };
 
 use super::{State, applier::Applier};
+use crate::agreement::Quarantine;
 use crate::cluster;
 use crate::moving::MoveMark;
 
@@ -171,6 +172,20 @@ pub(super) fn reload_small_state(state: &State) -> Result<(), SmallStateError> {
 }
 
 impl Applier {
+    /// In a tie, this member may hold the only right state, and the sender a wrong one.
+    fn check_dispensable(&self) -> Result<(), StateMachineError> {
+        let is_quarantined = (self.parts.quarantine.as_ref()).is_some_and(Quarantine::is_active);
+        let is_copy = self.state.agreement.copy().since().is_some();
+        if !self.state.alarms.is_tied() || is_quarantined || is_copy {
+            return Ok(());
+        }
+        Err(StateMachineError::new(
+            "this member's state is one side of a tie (CORRUPT with member id 0), so it is not \
+             overwritten. If it is the right state, stop the other members and run `quoinctl \
+             recover` on this directory alone. Otherwise move it aside, and replace the member",
+        ))
+    }
+
     /// Switches to a received snapshot, and rebuilds what stands on it.
     pub(super) fn install_snapshot(
         &mut self,
@@ -181,6 +196,7 @@ impl Applier {
             .into_any()
             .downcast::<Incoming>()
             .map_err(|_other| StateMachineError::new("snapshot was received elsewhere"))?;
+        self.check_dispensable()?;
         let log_id = applied.log_id.unwrap_or_default();
         let marked = self.state.agreement.copy().set(log_id.index);
         marked.map_err(|error| failed(format!("cannot write the file COPIED: {error}")))?;
