@@ -79,12 +79,16 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         Beginning::First => None,
         Beginning::Sequel(parent) | Beginning::Fork(parent) => Some(parent.clone()),
     };
-    worker
-        .run(move |worker| ownership::announce(&worker, &timeline, &beginning))
-        .await?;
-    member
-        .commit(worker.term, &mark.timeline, ArchiveStep::Begin(id.clone()))
-        .await?;
+    worker.requests.lock().is_leaving = true;
+    let begun = async {
+        let announce = move |worker| ownership::announce(&worker, &timeline, &beginning);
+        worker.run(announce).await?;
+        let begin = ArchiveStep::Begin(id.clone());
+        member.commit(worker.term, &mark.timeline, begin).await
+    };
+    let begun = begun.await;
+    worker.requests.lock().is_leaving = false;
+    begun?;
     worker.requests.lock().has_begun = true;
     archive.must_branch.store(false, Ordering::Relaxed);
     // Without this note the parent is still in the archive, but could not be written again.

@@ -45,6 +45,7 @@ mod source;
 mod standby;
 mod standby_record;
 mod task;
+mod tie;
 mod worker;
 mod writers;
 

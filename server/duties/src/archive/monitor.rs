@@ -111,8 +111,9 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let is_file_rejected = archive.target.keys.lock().is_file_rejected;
     let limit = (archive.config.interval * UNCONFIRMED_MAX.0).max(UNCONFIRMED_MAX.1);
     let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
-    // No member restores such a timeline unattended.
-    let is_distrusted = archive.has_seen_tie(&mark.timeline, member.alarms.is_tied());
+    // No member restores such a timeline unattended, and it is the owner until the next has a base.
+    let is_distrusted = archive.has_seen_tie(&mark.timeline, member.alarms.is_tied())
+        || mark.archived.is_none() && (archive.has_seen_any_tie() || !mark.distrusted.is_empty());
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
     (figures.base_bytes, figures.interval) = (base_size << 20, archive.config.interval);

@@ -150,7 +150,10 @@ async fn look(
                 Vec::new()
             };
             let has_changed = recorded.as_ref() != Some(&owner);
-            if has_changed && !owner.line.is_empty() && worker.member.mark().timeline == id {
+            // A look of the timeline that is being left would drop its successor's claim.
+            let is_leaving = worker.requests.lock().is_leaving;
+            let is_current = !is_leaving && worker.member.mark().timeline == id;
+            if has_changed && !owner.line.is_empty() && is_current {
                 replace(&**storage, recorded.as_ref(), &owner)?;
             }
             let mut claimants = owner
@@ -232,6 +235,7 @@ pub(super) fn announce(
     beginning: &Beginning,
 ) -> Result<(), Error> {
     let (storage, member) = (&worker.archive.target.storage, &worker.member);
+    let _turn = worker.owner_turn.lock();
     let recorded = Owner::read(&**storage)?;
     let others = match Catalog::read_all(storage) {
         // An unreadable timeline must not keep this cluster from being backed up.

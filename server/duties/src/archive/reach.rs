@@ -55,14 +55,14 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             (misses_count, attempt) = (0, Attempt::None);
         }
         let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;
-        // After a tie, the new timeline must soon clear the alert.
-        let backoff = if is_slowed && !member.alarms.is_tied() {
-            BACKOFF
-        } else {
-            1
-        };
-        tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
-        let Some(end) = mark.archived else {
+        let is_current = || member.mark().timeline == mark.timeline;
+        for _ in 0..if is_slowed { BACKOFF } else { 1 } {
+            // A new timeline must soon clear the alert.
+            if is_current() {
+                tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS).await;
+            }
+        }
+        let Some(end) = mark.archived.filter(|_| is_current()) else {
             continue;
         };
         let timeline = Timeline::new(Arc::clone(&archive.target.storage), &mark.timeline);

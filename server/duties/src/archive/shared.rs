@@ -121,6 +121,11 @@ impl Archive {
         tied.as_deref() == Some(timeline)
     }
 
+    /// Whether this member has seen a tie on any timeline.
+    pub(super) fn has_seen_any_tie(&self) -> bool {
+        self.tied_timeline.lock().is_some()
+    }
+
     pub(super) fn count_upload(&self, object: &Object) {
         let mut figures = self.figures.lock();
         figures.uploaded_bytes += object.bytes;

@@ -56,6 +56,8 @@ pub(super) struct Requests {
     pub(super) is_check_due: bool,
     /// This leader has begun its timeline, which so has no objects of another process.
     pub(super) has_begun: bool,
+    /// The storage may name the next timeline as the heir, which the mark does not have yet.
+    pub(super) is_leaving: bool,
     /// The epoch whose lineage this leader has stored in the chain's timeline.
     pub(super) stored_epoch: Option<EpochId>,
 }
