@@ -3,6 +3,7 @@
 //! These calls are about the member that answers: to ask a certain one, use
 //! [`crate::Client::with_endpoints`].
 
+use quoin_proto::etcdserverpb::alarm_request::AlarmAction;
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeRequest,
@@ -17,8 +18,6 @@ use crate::{Client, Error};
 calls! { MaintenanceClient:
     /// State of the member.
     Always status = status(StatusRequest) -> StatusResponse;
-    /// Lists, raises or lowers alarms.
-    IfNotExecuted alarm = alarm(AlarmRequest) -> AlarmResponse;
     /// Gives free space of the member's files back to the file system.
     IfNotExecuted defragment = defragment(DefragmentRequest) -> DefragmentResponse;
     /// Hash of the member's history, to compare with other members'.
@@ -30,6 +29,18 @@ calls! { MaintenanceClient:
 }
 
 impl Client {
+    /// Lists, raises or lowers alarms.
+    ///
+    /// # Errors
+    /// The member's refusal, or that none could be asked.
+    pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Error> {
+        let repeat = match request.action() {
+            AlarmAction::Get => Repeat::Always,
+            AlarmAction::Activate | AlarmAction::Deactivate => Repeat::IfNotExecuted,
+        };
+        send!(@unary self, repeat, MaintenanceClient::alarm, request, None).await
+    }
+
     /// The member's release of Quoin, such as `0.3.0`. `None` for an etcd, and for Quoin before
     /// 0.3.0.
     ///

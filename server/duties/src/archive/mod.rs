@@ -45,7 +45,6 @@ mod source;
 mod standby;
 mod standby_record;
 mod task;
-mod tie;
 mod worker;
 mod writers;
 

@@ -130,6 +130,8 @@ impl Rounds<'_> {
         Ok(is_caught_up)
     }
 
+    /// An operator ends a tie without naming the wrong member, and may restart all. So the storage
+    /// remembers it, and the first survey after it leaves the timeline.
     async fn distrust_at_tie(&mut self) -> Result<(), Error> {
         let Worker {
             member, archive, ..
@@ -138,7 +140,11 @@ impl Rounds<'_> {
         if !archive.has_seen_tie(&id, is_tied) {
             return Ok(());
         }
-        let distrust = move |worker: Worker| Ok(super::tie::distrust(&worker.archive, &id)?);
+        let timeline = Timeline::new(Arc::clone(&archive.target.storage), &id);
+        let distrust = move |_| match timeline.is_distrusted()? {
+            true => Ok(()),
+            false => Ok(timeline.distrust()?),
+        };
         self.worker.run(distrust).await?;
         if !is_tied {
             self.next_survey = Instant::now();

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker::Worker};
-use super::{bases, check, expiry, ownership, reach, standby_record, tie};
+use super::{bases, check, expiry, ownership, reach, standby_record};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
 pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
@@ -21,7 +21,6 @@ pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
         tokio::join!(
             monitor::run(&member, archive),
             reach::run(&member, archive),
-            tie::run(&member, archive),
             leading
         )
     };
