@@ -365,11 +365,13 @@ impl Mover {
     /// Keeps the metrics and the lag current on a member that does not lead.
     async fn copy_figures(&self) {
         let (local, mut reaches_source) = (&self.local, false);
+        let is_involved = || local.link.is_some() || local.needs_source();
         loop {
-            local
-                .moving
-                .wait_for(|_| local.link.is_some() || local.needs_source())
-                .await;
+            // No later answer would replace a problem from a phase that has ended.
+            if !is_involved() && local.term().is_none() {
+                local.report(None);
+            }
+            local.moving.wait_for(|_| is_involved()).await;
             if local.term().is_some() {
                 local.sample_revision(local.phase(), local.revision());
             }
