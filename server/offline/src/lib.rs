@@ -25,6 +25,7 @@ pub mod archive;
 mod bump;
 mod directory;
 mod directory_lock;
+mod dispute;
 mod error;
 mod etcd;
 mod etcd_member;

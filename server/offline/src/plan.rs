@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use quoin_base::error_chain::error_chain;
-use quoin_state::agreement::{CopyMark, Quarantine};
+use quoin_state::agreement::Quarantine;
 use quoin_store::backend;
 
 use crate::{
+    dispute,
     error::OfflineError,
     fork,
     progress::{Progress, Told},
@@ -57,6 +58,8 @@ pub struct Plan {
     unreached: Option<String>,
     /// Names two directories of different histories.
     pub(crate) fork: Option<String>,
+    /// Why the chosen state may be the wrong one of two.
+    pub(crate) dispute: Option<String>,
     /// The operator's choice; see [`Self::revision_bump`].
     pub(crate) asked_bump: Option<u64>,
 }
@@ -112,9 +115,15 @@ impl Plan {
         {
             chosen = Some((*position, state?));
         }
-        compare_states(&mut survivors);
+        dispute::note_contradictions(&mut survivors);
+        let dispute = match chosen.as_ref().filter(|_| fork.is_none()) {
+            Some((position, state)) => {
+                dispute::find(&survivors, *position, state, work_directory, told)?
+            }
+            None => None,
+        };
         fork::doubt_new_volumes(&mut survivors);
-        Ok(Self::judge(survivors, chosen, &memberships, fork))
+        Ok(Self::judge(survivors, chosen, &memberships, fork, dispute))
     }
 
     fn judge(
@@ -122,6 +131,7 @@ impl Plan {
         chosen: Option<(usize, State)>,
         memberships: &Memberships,
         fork: Option<String>,
+        dispute: Option<String>,
     ) -> Self {
         let committed_index = survivors
             .iter()
@@ -154,13 +164,18 @@ impl Plan {
             .and(survivors.get(freshest))
             .map(|survivor| unreached(&survivor.report, common_index));
         let is_tied = chosen.as_ref().is_some_and(|(_, it)| it.alarms.is_tied());
-        let doubt = fork.clone().or_else(|| match &survivors[..] {
-            _ if is_tied => Some("the members' states were tied, and this one may be wrong".into()),
-            [only] if only.is_quarantined => {
-                Some("the state is in quarantine, and may be wrong".into())
-            }
-            all => fork::doubt(all, all.get(freshest)?, memberships.newest.as_ref()?),
-        });
+        let doubt = fork
+            .clone()
+            .or(dispute.clone())
+            .or_else(|| match &survivors[..] {
+                _ if is_tied => {
+                    Some("the members' states were tied, and this one may be wrong".into())
+                }
+                [only] if only.is_quarantined => {
+                    Some("the state is in quarantine, and may be wrong".into())
+                }
+                all => fork::doubt(all, all.get(freshest)?, memberships.newest.as_ref()?),
+            });
         let verdict = Verdict::of(&Evidence {
             doubt,
             electorates: electorates.clone(),
@@ -179,6 +194,7 @@ impl Plan {
             verdict,
             unreached,
             fork,
+            dispute,
             asked_bump: None,
         }
     }
@@ -194,41 +210,6 @@ impl Plan {
     /// What the freshest log has and no usable state leads up to, if anything.
     pub(crate) fn unreached(&self) -> Option<&str> {
         self.unreached.as_deref()
-    }
-
-    /// Why the chosen state may be the wrong one of two, if most do not agree with it.
-    pub(crate) fn disputed(&self) -> Option<String> {
-        let chosen = self.chosen()?;
-        // Digests of different entries cannot be compared, but the members have done that.
-        if self.state()?.alarms.is_tied()
-            && let Some(other) =
-                (self.reports()).find(|it| it.is_usable && it.digest != chosen.digest)
-        {
-            return Some(format!(
-                "the members' states were tied (CORRUPT with member id 0), so {} or {} may be the \
-                 wrong one; give only the directory whose state is right",
-                chosen.directory.display(),
-                other.directory.display(),
-            ));
-        }
-        let other = self.reports().find(|other| contradict(chosen, other))?;
-        let agree = |report: &Report| {
-            let same = (self.survivors.iter()).filter(|it| it.report.digest == report.digest);
-            same.filter(|it| !CopyMark::is_in(&it.member_directory))
-                .count()
-        };
-        if agree(chosen) > agree(other) {
-            return None;
-        }
-        Some(format!(
-            "the states of {} and {} differ at entry {}, and one of them went wrong: {} of the \
-             directories given have the first, {} the second; leave out the wrong one",
-            chosen.directory.display(),
-            other.directory.display(),
-            chosen.last.index,
-            agree(chosen),
-            agree(other),
-        ))
     }
 
     /// What each directory holds, in the order given.
@@ -438,11 +419,8 @@ fn read_state(
     report.replayed_count = state.replayed_count;
     report.revision = state.store.revision();
     report.keys_count = state.store.keys_count();
-    let digest = state.backend.read().digest();
-    let known = digest
-        .base
-        .map(|base| format!("{:032x}@{base}", digest.value));
-    report.digest = known.unwrap_or_default();
+    report.digest = state.digest_text();
+    survivor.checkpoint = Some(state.checkpoint);
     Some(Ok(state))
 }
 
@@ -513,31 +491,6 @@ fn quarantine(member_directory: &Path) -> Option<String> {
             )
         }),
         Err(error) => Some(error_chain(&error)),
-    }
-}
-
-/// Whether two states stand at one place of one log and are not the same: one of them went
-/// wrong. A state stands before the end of its log if not all of that could be applied.
-pub(crate) fn contradict(one: &Report, other: &Report) -> bool {
-    let base = |report: &Report| report.digest.split('@').nth(1).map(str::to_owned);
-    let end = |report: &Report| report.applied_index.saturating_add(report.replayed_count);
-    let are_known = !one.digest.is_empty() && !other.digest.is_empty();
-    let are_together = one.last == other.last && end(one) == end(other);
-    are_known && are_together && base(one) == base(other) && one.digest != other.digest
-}
-
-/// Notes at each state which other one contradicts it.
-fn compare_states(survivors: &mut [Survivor]) {
-    let states = survivors.iter().map(|survivor| survivor.report.clone());
-    let states: Vec<Report> = states.collect();
-    for report in survivors.iter_mut().map(|survivor| &mut survivor.report) {
-        if let Some(other) = states.iter().find(|other| contradict(report, other)) {
-            report.damage.push(format!(
-                "its state at entry {} differs from that of {}: one of them went wrong",
-                report.last.index,
-                other.directory.display()
-            ));
-        }
     }
 }
 

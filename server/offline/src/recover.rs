@@ -130,8 +130,8 @@ impl Plan {
         if let Some(text) = self.fork.as_deref().or(self.unreached()) {
             return Err(OfflineError::Sources(text.to_owned()));
         }
-        if let Some(text) = self.disputed() {
-            return Err(OfflineError::Sources(text));
+        if let Some(text) = &self.dispute {
+            return Err(OfflineError::Sources(text.clone()));
         }
         if let verdict @ Verdict::Unproven { .. } = self.verdict()
             && !accept_missing_writes

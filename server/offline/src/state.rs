@@ -160,6 +160,13 @@ impl State {
         self.cluster.members(members.unwrap_or_default())
     }
 
+    /// The digest as `VALUE@BASE`; empty if it is not known.
+    pub(crate) fn digest_text(&self) -> String {
+        let digest = self.backend.read().digest();
+        let known = (digest.base).map(|base| format!("{:032x}@{base}", digest.value));
+        known.unwrap_or_default()
+    }
+
     /// Whether the state is a partial copy of another cluster's.
     pub(crate) fn is_seeding(&self) -> bool {
         self.moving.mark().phase() == MovePhase::Seeding

@@ -100,6 +100,8 @@ pub(crate) struct Survivor {
     /// Its last membership, once its state has been read.
     pub(crate) member_ids: BTreeSet<u64>,
     pub(crate) is_quarantined: bool,
+    /// The last entry of its checkpoint, once its state has been found usable.
+    pub(crate) checkpoint: Option<Position>,
     /// Opens log and state, if they are encrypted.
     pub(crate) cipher: Option<Arc<dyn Cipher>>,
     pub(crate) origin: Origin,
@@ -192,6 +194,7 @@ impl Survivor {
             founding: None,
             member_ids: BTreeSet::new(),
             is_quarantined: false,
+            checkpoint: None,
         })
     }
 

@@ -15,7 +15,7 @@ use quoin_store::{
 };
 
 use crate::{
-    Founder, NewDirectory, OfflineError, Plan, Position, Source, StateExport, plan::contradict,
+    Founder, NewDirectory, OfflineError, Plan, Position, Source, StateExport, dispute::contradict,
     survivor::Survivor,
 };
 
