@@ -403,23 +403,6 @@ async fn the_members_compare_what_a_leader_uploads_without_waiting_for_the_inter
 }
 
 #[tokio::test]
-async fn a_member_that_loses_its_quorum_in_a_dispute_distrusts_the_timeline() {
-    let place = Place::new();
-    let mut cluster = place.cluster(3, &CALM).await;
-    let leader = cluster.wait_leader().await.unwrap();
-    cluster.kill((leader + 2) % 3).unwrap();
-    corrupt_leader(&cluster).await;
-    let right = cluster.process((leader + 1) % 3).unwrap();
-    let objection = right.wait_output("states of members differ", wait::DEADLINE);
-    objection.await.unwrap();
-    cluster.kill(leader).unwrap();
-    let is_marked = || place.catalogs()[0].is_distrusted;
-    wait::until_true("the mark", wait::DEADLINE, is_marked)
-        .await
-        .unwrap();
-}
-
-#[tokio::test]
 async fn a_timeline_is_left_after_a_tie_that_a_restart_has_ended() {
     let place = Place::new();
     let mut cluster = place.cluster(1, &[]).await;

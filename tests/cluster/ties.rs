@@ -10,7 +10,8 @@ use quoin_tests::{http, wait};
 
 use crate::client_tls::{command, finish, succeed};
 use crate::digest::{plant, repair, wait_alarms, wait_quarantined};
-use crate::recover::{recovered, refusal};
+use crate::managed::start;
+use crate::recover::{plan, recovered, refusal};
 use crate::recovery_recorded::recording;
 use crate::support::{CALM, assert_members_agree, get, put, put_request, revision};
 use crate::wrong_data::copy;
@@ -162,6 +163,37 @@ async fn one_side_of_a_tie_is_neither_overwritten_nor_passed_over_by_a_recovery(
 }
 
 #[tokio::test]
+async fn a_dispute_outlasts_a_restart_and_the_loss_of_the_other_party() {
+    let flags = [SHORT_LOG[0], SHORT_LOG[1], "--state-digest-interval=200ms"];
+    let mut tie = Tie::prepare(&flags).await;
+    tie.diverge().await;
+    let cluster = &mut tie.cluster;
+    let right = cluster.process(tie.right).unwrap();
+    let objection = right.wait_output("states of members differ", wait::DEADLINE);
+    objection.await.unwrap();
+    cluster.kill(tie.wrong).unwrap();
+    cluster.terminate(tie.right).await.unwrap();
+    start(cluster, &[tie.right, tie.absent]).await;
+    wait_alarms(cluster, tie.right, &[0]).await;
+}
+
+#[tokio::test]
+async fn a_recovery_compares_states_whose_logs_end_at_different_entries() {
+    let mut tie = Tie::prepare(&["--state-digest-interval=0"]).await;
+    tie.diverge().await;
+    let cluster = &mut tie.cluster;
+    start(cluster, &[tie.absent]).await;
+    cluster.terminate(tie.right).await.unwrap();
+    put(cluster, tie.wrong, "key", "later").await;
+    // Only a checkpoint keeps the planted fault.
+    cluster.terminate(tie.wrong).await.unwrap();
+    cluster.kill_all().unwrap();
+    let data = [tie.wrong, tie.right].map(|it| cluster.member(it).unwrap().data.clone());
+    let plan = plan(&[&data[0], &data[1]]).to_string();
+    assert!(plan.contains("one of them went wrong"), "{plan}");
+}
+
+#[tokio::test]
 async fn a_client_of_a_standby_passes_over_a_quarantined_member() {
     let primary = Cluster::start(Options::new(1)).await.unwrap();
     let options = Options::new(3).flags(["--state-digest-interval=200ms"]);
@@ -216,7 +248,7 @@ async fn a_member_that_returns_with_its_log_decides_a_tie_that_the_others_have_f
 
 /// One of three members got a snapshot while another was down. It voted, and was killed.
 #[tokio::test]
-async fn a_recorded_copy_stays_unconfirmed_until_all_voters_agree() {
+async fn a_recorded_copy_is_confirmed_once_all_voters_agree() {
     let options = Options::new(1).flags(CALM);
     let mut cluster = Cluster::prepare(options).unwrap();
     let data = cluster.member(0).unwrap().data.clone();
@@ -226,7 +258,6 @@ async fn a_recorded_copy_stays_unconfirmed_until_all_voters_agree() {
     cluster.wait_ready().await.unwrap();
     assert_eq!(get(&cluster, 0, "key").await.as_deref(), Some("recorded"));
     let mark = data.join("member/COPIED");
-    assert!(mark.exists());
     let (id, url) = (cluster.members(0).await.unwrap()[0].id, cluster.url(0));
     let peer_url = cluster.member(0).unwrap().peer_url();
     let line = format!("--endpoints={url} member update {id:x} --peer-urls={peer_url}");
@@ -235,4 +266,22 @@ async fn a_recorded_copy_stays_unconfirmed_until_all_voters_agree() {
     wait::until_true("the confirmation", wait::DEADLINE, || !mark.exists())
         .await
         .unwrap();
+}
+
+/// One of three members was down. Another objected to the leader's digest, and both were stopped.
+#[tokio::test]
+async fn a_recorded_dispute_is_decided_by_a_forced_start() {
+    let options = Options::new(1).flags(["--force-new-cluster"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    copy(recording("v12-disputed").path(), &data);
+    start(&mut cluster, &[0]).await;
+    let process = cluster.process(0).unwrap();
+    let blamed = process.wait_output(r#""member":"5ed4926e58901f69""#, wait::DEADLINE);
+    blamed.await.unwrap();
+    let is_removed = || !data.join("member/dispute.json").exists();
+    wait::until_true("the removal", wait::DEADLINE, is_removed)
+        .await
+        .unwrap();
+    put(&cluster, 0, "key", "goes on").await;
 }

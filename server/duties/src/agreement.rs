@@ -106,6 +106,7 @@ impl AgreementDuty {
             // In quarantine too: no view waits for ever, and a repair compares hashes.
             self.hashing.lock().hash_pinned(&self.agreement);
             if self.quarantine.is_active() {
+                self.save_dispute().await;
                 self.isolate().await;
                 continue;
             }
@@ -221,13 +222,25 @@ impl AgreementDuty {
 
     async fn review(&self) {
         let voters = self.node.voters();
-        for (subject, finding) in self.agreement.review(self.member_id, &voters) {
+        let findings = self.agreement.review(self.member_id, &voters);
+        // First, because a vote may wait in vain for a quorum.
+        self.save_dispute().await;
+        for (subject, finding) in findings {
             let is_own = matches!(finding, Finding::Diverged { .. });
             self.act(subject, finding).await;
             if is_own {
                 // The others may be of a state that was repaired meanwhile.
                 break;
             }
+        }
+    }
+
+    async fn save_dispute(&self) {
+        // A crash can take back that the tie's alarm was applied, so its dispute stays on disk.
+        if !self.alarms.is_tied()
+            && let Err(error) = (self.agreement.save_dispute(self.quarantine.is_active())).await
+        {
+            tracing::warn!(%error, "cannot change the file dispute.json; trying again");
         }
     }
 

@@ -17,8 +17,8 @@ use crate::{inbound, notes::Note, release, session::Session, verbs::Work};
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
-/// A member with another digest objects as soon as it has applied the leader's.
-const OBJECTION_WAIT: Duration = Duration::from_secs(1);
+/// Members before 0.12.16 answer only if their digest differs.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A promotion's own bump covers a smaller lead of the source many times over.
 const BUMP_MIN: i64 = 100_000_000;
@@ -171,13 +171,18 @@ async fn is_undisputed(local: &Local) -> bool {
     if local.node.membership().len() <= 1 {
         return true;
     }
+    let is_disputed =
+        || local.agreement.is_disputed() || local.alarms.is_tied() || local.quarantine.is_active();
     if let Some(own) = local.agreement.own(local.member_id) {
-        if local.vote(own, Subject::Digest).await.is_err() {
-            return false;
+        for vote in [own, own.as_question()] {
+            if local.vote(vote, Subject::Digest).await.is_err() {
+                return false;
+            }
         }
-        tokio::time::sleep(OBJECTION_WAIT).await;
+        let is_answered = || local.agreement.tally().equal_index >= own.index || is_disputed();
+        let _ = timeout(ANSWER_WAIT_MAX, local.applied.wait_until(is_answered)).await;
     }
-    !(local.agreement.is_disputed() || local.alarms.is_tied() || local.quarantine.is_active())
+    !is_disputed()
 }
 
 fn duty(local: &Local) -> Duty {

@@ -63,7 +63,7 @@ pub(super) fn open(
     // Rebuilding the stores reads key rows, and the values of leased keys.
     let stores = stand_on(config, backend.clone());
     let stores = stores.map_err(|error| or_damage(config, &backend, error))?;
-    stores.agreement.copy().keep_in(&config.member_directory());
+    stores.agreement.keep_in(&config.member_directory());
     Ok(stores)
 }
 

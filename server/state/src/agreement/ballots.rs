@@ -5,13 +5,15 @@
 //! Once two differ every member says what it has, once. What a majority of the
 //! voters has is taken for right; a member that has something else has diverged.
 //!
-//! An unconfirmed copy (`copy_mark`) is no witness, so its vote makes no majority. It votes in every
-//! ballot, and the others answer it. A majority of witnesses confirms it, or all voters together.
+//! An unconfirmed copy (`copy_mark`) is no witness, so its vote makes no majority. It votes in
+//! each ballot, and the others answer it. A majority of witnesses confirms it, or all voters.
 //!
-//! All of this is soft state. A restart loses a dispute for good only if the other party is gone.
+//! A restart keeps only the oldest open dispute (`dispute_file`), whose other party may be gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+
+use super::dispute_file::Dispute;
 
 /// Ballots kept.
 const BALLOTS_MAX: usize = 8;
@@ -32,6 +34,17 @@ pub struct Vote {
     pub(crate) value: u128,
     /// Its state is an unconfirmed copy.
     pub(crate) is_copy: bool,
+}
+
+impl Vote {
+    /// Makes the others answer, as a copy's vote does. It follows the plain vote, which counts.
+    #[must_use]
+    pub fn as_question(self) -> Self {
+        Self {
+            is_copy: true,
+            ..self
+        }
+    }
 }
 
 /// The member that reviews the ballots.
@@ -76,7 +89,7 @@ pub enum Finding {
 }
 
 /// The votes about one entry.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Ballot {
     base: u64,
     votes: BTreeMap<u64, u128>,
@@ -88,6 +101,10 @@ struct Ballot {
     own: Option<u128>,
     /// When two votes, or a vote and `own`, were first seen to differ.
     disputed: Option<Instant>,
+    /// When two votes first differed, so that every member could know of the dispute.
+    contested: Option<Instant>,
+    /// A vote has asked all members for theirs.
+    is_asked: bool,
     /// What a majority had once it was known: members that come or go later change
     /// nothing of it.
     right: Option<u128>,
@@ -109,29 +126,23 @@ impl Ballots {
     pub(super) fn hear(&mut self, vote: Vote, own: Option<u128>, now: Instant) -> bool {
         let ballot = self.ballots.entry(vote.index).or_insert_with(|| Ballot {
             base: vote.base,
-            votes: BTreeMap::new(),
-            copies: BTreeSet::new(),
-            electors: BTreeSet::new(),
             own,
-            disputed: None,
-            right: None,
-            reported: BTreeSet::new(),
-            alarmed: BTreeSet::new(),
-            is_reported_undecided: false,
+            ..Ballot::default()
         });
         // The first word of a member counts.
         if ballot.base == vote.base && !ballot.votes.contains_key(&vote.member_id) {
             ballot.votes.insert(vote.member_id, vote.value);
             ballot.copies.extend(vote.is_copy.then_some(vote.member_id));
         }
-        let is_due = ballot.look_for_dispute(now) || !ballot.copies.is_empty();
+        ballot.is_asked |= vote.is_copy;
+        let is_due = ballot.look_for_dispute(now) || ballot.is_asked;
         while self.ballots.len() > BALLOTS_MAX {
             self.forget_oldest();
         }
         is_due
     }
 
-    /// The oldest open dispute stays, so that later comparisons neither hide it nor delay its alarm.
+    /// The oldest open dispute stays, so that later comparisons cannot hide it or delay its alarm.
     fn forget_oldest(&mut self) {
         let kept = self.open_disputes().last().map(|(index, _)| *index);
         let oldest = self.ballots.keys().find(|index| Some(**index) != kept);
@@ -168,6 +179,35 @@ impl Ballots {
         self.open_disputes().next().is_some()
     }
 
+    /// The oldest open dispute in which this member knows its own digest.
+    pub(super) fn own_dispute(&self) -> Option<Dispute> {
+        let disputes = self.open_disputes().filter_map(|(index, ballot)| {
+            Some(Dispute {
+                index: *index,
+                base: ballot.base,
+                own: ballot.own?,
+                votes: ballot.votes.clone(),
+                copies: ballot.copies.clone(),
+                electors: ballot.electors.clone(),
+            })
+        });
+        disputes.last()
+    }
+
+    /// Takes up the dispute of an earlier process.
+    pub(super) fn resume(&mut self, dispute: Dispute, now: Instant) {
+        let mut ballot = Ballot {
+            base: dispute.base,
+            own: Some(dispute.own),
+            votes: dispute.votes,
+            copies: dispute.copies,
+            electors: dispute.electors,
+            ..Ballot::default()
+        };
+        ballot.look_for_dispute(now);
+        self.ballots.insert(dispute.index, ballot);
+    }
+
     pub(super) fn note_alarm(&mut self, member_id: u64) {
         for ballot in self.ballots.values_mut() {
             ballot.alarmed.insert(member_id);
@@ -179,7 +219,8 @@ impl Ballots {
     pub(super) fn owed_alarms(&self) -> impl Iterator<Item = (u64, u64)> {
         let decided = self.decided_index();
         self.ballots.iter().flat_map(move |(index, ballot)| {
-            let tie = (ballot.is_reported_undecided && Some(*index) > decided).then_some(0);
+            let is_tie = ballot.is_reported_undecided && !ballot.has_quarantined_party();
+            let tie = (is_tie && Some(*index) > decided).then_some(0);
             let ids = ballot.reported.iter().copied().chain(tie);
             ids.filter(|id| !ballot.alarmed.contains(id))
                 .map(|id| (id, *index))
@@ -197,13 +238,13 @@ impl Ballots {
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (index, ballot) in &mut self.ballots {
-            if ballot.disputed.is_some() || reviewer.is_copy || !ballot.copies.is_empty() {
+            if ballot.disputed.is_some() || reviewer.is_copy || ballot.is_asked {
                 ballot.review(*index, reviewer, voters, &mut findings);
             }
         }
         let decided = self.decided_index();
         for (index, ballot) in &mut self.ballots {
-            if let Some(since) = ballot.disputed.filter(|_| Some(*index) > decided) {
+            if let Some(since) = ballot.contested.filter(|_| Some(*index) > decided) {
                 let is_late = now.duration_since(since) >= patience;
                 ballot.give_up(*index, voters, is_late, &mut findings);
             }
@@ -219,6 +260,9 @@ impl Ballot {
         let first = values.next();
         if self.disputed.is_none() && values.any(|value| Some(value) != first) {
             self.disputed = Some(now);
+        }
+        if BTreeSet::from_iter(self.votes.values()).len() > 1 {
+            self.contested.get_or_insert(now);
         }
         self.disputed.is_some()
     }
@@ -273,7 +317,7 @@ impl Ballot {
         findings: &mut Vec<Finding>,
     ) {
         let is_over = self.all_said(voters) || is_late;
-        if is_over && self.differs(&self.electors) {
+        if is_over && self.differs(&self.electors) && !self.has_quarantined_party() {
             let is_new = !std::mem::replace(&mut self.is_reported_undecided, true);
             findings.extend(is_new.then_some(Finding::Undecided { index }));
         }
@@ -284,7 +328,12 @@ impl Ballot {
         let is_elector = |member| self.electors.is_empty() || self.electors.contains(member);
         let votes = self.votes.iter().filter(|(member, _)| is_elector(*member));
         let values = BTreeSet::from_iter(votes.map(|(_, value)| *value).chain(self.own));
-        values.len() > 1 && !self.alarmed.contains(&0)
+        values.len() > 1 && !self.alarmed.contains(&0) && !self.has_quarantined_party()
+    }
+
+    /// Then the voters of its time have decided, whom a member that replays the log may not know.
+    fn has_quarantined_party(&self) -> bool {
+        self.alarmed.iter().any(|id| self.votes.contains_key(id))
     }
 
     fn all_said(&self, voters: &BTreeSet<u64>) -> bool {

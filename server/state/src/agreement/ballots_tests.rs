@@ -1,3 +1,5 @@
+//! Plays ballots between members that differ, are down, or hold copies.
+
 use super::*;
 
 fn vote(member_id: u64, value: u128) -> Vote {
@@ -347,4 +349,27 @@ fn a_dispute_outlasts_the_removal_of_one_party_and_the_agreement_of_the_rest() {
     let found = ballots.review(witness(1), &voters(2), now + PATIENCE, PATIENCE);
     assert_eq!(found, [UNDECIDED]);
     assert_eq!(Vec::from_iter(ballots.owed_alarms()), [(0, 5)]);
+}
+
+#[test]
+fn a_replayed_dispute_ends_with_the_quarantine_although_other_voters_decided_it() {
+    let (mut ballots, now) = (Ballots::default(), Instant::now());
+    for said in [vote(1, 9), vote(2, 8), vote(3, 9)] {
+        ballots.hear(said, Some(9), now);
+    }
+    let found = ballots.review(witness(4), &voters(2), now, PATIENCE);
+    assert!(found.contains(&UNDECIDED) && ballots.has_open_dispute());
+    ballots.note_alarm(2);
+    assert_eq!(ballots.owed_alarms().count(), 0);
+    assert!(!ballots.has_open_dispute());
+}
+
+#[test]
+fn the_patience_begins_when_the_others_can_know_of_the_dispute() {
+    let (mut ballots, now) = (Ballots::default(), Instant::now());
+    ballots.hear(vote(1, 9), Some(8), now);
+    ballots.hear(vote(2, 8), Some(8), now + PATIENCE);
+    let mut review = |at| ballots.review(witness(2), &voters(3), at, PATIENCE);
+    assert_eq!(review(now + PATIENCE), []);
+    assert_eq!(review(now + 2 * PATIENCE), [UNDECIDED]);
 }

@@ -22,7 +22,7 @@ pub struct CopyMark {
 
 impl CopyMark {
     /// Reads the mark from a member's directory, and keeps it there from now on. Blocks.
-    pub fn keep_in(&self, directory: &Path) {
+    pub(super) fn keep_in(&self, directory: &Path) {
         *self.since.lock() = Self::is_in(directory).then_some(0);
         *self.file.lock() = Some(directory.join(FILE_NAME));
     }
@@ -52,7 +52,7 @@ impl CopyMark {
     /// The file cannot be removed; the mark stays.
     pub fn confirm(&self, index: u64) -> io::Result<()> {
         let file = self.file.lock();
-        if self.since().is_some_and(|since| since < index) {
+        if self.since().is_some_and(|since| since <= index) {
             file.as_deref().map_or(Ok(()), atomic_file::remove)?;
             *self.since.lock() = None;
         }
@@ -75,9 +75,9 @@ mod tests {
         let mark = start();
         assert_eq!(mark.since(), None);
         mark.set(7).unwrap();
-        mark.confirm(7).unwrap();
+        mark.confirm(6).unwrap();
         assert_eq!((mark.since(), start().since()), (Some(7), Some(0)));
-        mark.confirm(8).unwrap();
+        mark.confirm(7).unwrap();
         assert_eq!((mark.since(), start().since()), (None, None));
     }
 }

@@ -25,25 +25,29 @@
 
 mod ballots;
 mod copy_mark;
+mod dispute_file;
 mod hashes;
 mod quarantine;
 mod ring;
 
 use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quoin_base::blocking;
 use quoin_proto::quoinpb::{StateDigest, StateHash, command::Request};
 use quoin_store::{backend::Digest, mvcc::ReadTransaction};
 use tokio::sync::{Notify, watch};
 
 use self::{
     ballots::{Ballots, PATIENCE, Reviewer},
+    dispute_file::DisputeFile,
     hashes::Hashes,
     ring::RING_ENTRIES_MAX,
 };
-use crate::proposal::Envelope;
 
 pub use ballots::{Finding, Vote};
 pub use copy_mark::CopyMark;
@@ -82,6 +86,7 @@ struct Inner {
     /// Index and value of the last hash; index 0 for none.
     last_hashed: watch::Sender<(u64, u128)>,
     copy: CopyMark,
+    dispute_file: DisputeFile,
 }
 
 #[derive(Debug, Default)]
@@ -138,10 +143,36 @@ impl Agreement {
                 attention: Notify::new(),
                 last_hashed: watch::Sender::new((0, 0)),
                 copy: CopyMark::default(),
+                dispute_file: DisputeFile::default(),
             }),
         };
         agreement.note(index, digest);
         agreement
+    }
+
+    /// Takes up what an earlier process has left in a member's directory, and keeps it there from
+    /// now on. Comes before the log is applied. Blocks.
+    pub fn keep_in(&self, directory: &Path) {
+        self.inner.copy.keep_in(directory);
+        if let Some(dispute) = self.inner.dispute_file.keep_in(directory) {
+            let ballots = &mut self.inner.state.lock().ballots;
+            ballots.resume(dispute, Instant::now());
+        }
+    }
+
+    /// Writes the open dispute down, or removes one that has ended. A quarantine ends any.
+    ///
+    /// # Errors
+    /// The file cannot be changed; the next call tries again.
+    pub async fn save_dispute(&self, is_quarantined: bool) -> io::Result<()> {
+        let dispute = self.inner.state.lock().ballots.own_dispute();
+        let dispute = dispute.filter(|_| !is_quarantined);
+        if !self.inner.dispute_file.differs_from(dispute.as_ref()) {
+            return Ok(());
+        }
+        let inner = Arc::clone(&self.inner);
+        let written = blocking::spawn(move || inner.dispute_file.write(dispute)).await;
+        written.map_err(|_| io::Error::other("the member stops"))?
     }
 
     /// The state has this digest after the entry at `index`.
@@ -316,7 +347,7 @@ impl Agreement {
         self.inner.state.lock().ballots.has_open_dispute()
     }
 
-    /// CORRUPT is raised for this id, or a tie is disarmed. That settles what was owed for it so far.
+    /// CORRUPT is raised for this id, or a tie is disarmed. That settles what it was owed.
     pub fn note_alarm(&self, member_id: u64) {
         let mut state = self.inner.state.lock();
         state.ballots.note_alarm(member_id);
@@ -400,18 +431,15 @@ impl Vote {
     }
 
     /// The command that says it.
-    pub fn to_envelope(self, subject: Subject) -> Envelope {
-        let request = match subject {
+    pub(crate) fn to_request(self, subject: Subject) -> Request {
+        match subject {
             Subject::Digest => Request::StateDigest(self.to_command()),
             Subject::Hash => Request::StateHash(StateHash {
                 member_id: self.member_id,
                 index: self.index,
                 hash: self.value.to_le_bytes().to_vec().into(),
             }),
-        };
-        let mut envelope = Envelope::internal(request);
-        envelope.is_copy = self.is_copy;
-        envelope
+        }
     }
 
     /// From the log; `None` if the hash is none.
@@ -467,7 +495,7 @@ mod tests {
         command.digest.truncate(15);
         assert_eq!(Vote::from_command(&command, false), None);
         let vote = Vote { base: 0, ..vote };
-        let Some(Request::StateHash(mut command)) = vote.to_envelope(Subject::Hash).request else {
+        let Request::StateHash(mut command) = vote.to_request(Subject::Hash) else {
             panic!("another command");
         };
         assert_eq!(Vote::from_hash(&command, false), Some(vote));

@@ -175,12 +175,12 @@ impl Applier {
     /// In a tie, this member may hold the only right state, and the sender a wrong one.
     fn check_dispensable(&self) -> Result<(), StateMachineError> {
         let is_quarantined = (self.parts.quarantine.as_ref()).is_some_and(Quarantine::is_active);
-        let is_copy = self.state.agreement.copy().since().is_some();
-        if !self.state.alarms.is_tied() || is_quarantined || is_copy {
+        let is_undecided = self.state.alarms.is_tied() || self.state.agreement.is_disputed();
+        if !is_undecided || is_quarantined {
             return Ok(());
         }
         Err(StateMachineError::new(
-            "this member's state is one side of a tie (CORRUPT with member id 0), so it is not \
+            "this member's state is one side of a tie between the members, so it is not \
              overwritten. If it is the right state, stop the other members and run `quoinctl \
              recover` on this directory alone. Otherwise move it aside, and replace the member",
         ))

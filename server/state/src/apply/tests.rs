@@ -390,10 +390,10 @@ fn digests_in_the_log_are_compared_and_change_nothing_but_the_place_in_it() {
         member_id: 8,
         ..vote
     };
-    bed.apply_frame(frame_of([vote.to_envelope(Subject::Digest)]), 1)
+    bed.apply_frame(frame_of([Envelope::vote(vote, Subject::Digest)]), 1)
         .unwrap();
     assert_eq!(bed.agreement.tally().equal_index, 1);
-    bed.apply_frame(frame_of([other.to_envelope(Subject::Digest)]), 1)
+    bed.apply_frame(frame_of([Envelope::vote(other, Subject::Digest)]), 1)
         .unwrap();
     assert_eq!(bed.agreement.tally().differences_count, 1);
     assert_eq!(bed.store.revision(), 2);
@@ -486,7 +486,7 @@ fn a_hash_is_of_everything_up_to_the_end_of_its_entry() {
         is_copy: false,
     };
     beds[0]
-        .apply_frame(frame_of([other.to_envelope(Subject::Hash)]), 1)
+        .apply_frame(frame_of([Envelope::vote(other, Subject::Hash)]), 1)
         .unwrap();
     let voters = [2, 8, 9].into();
     assert_eq!(beds[0].agreement.review(2, &voters), vec![]);

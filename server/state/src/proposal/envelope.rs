@@ -8,6 +8,7 @@ use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
 use quoin_store::backend::RELEASE_LEVEL;
 use quoin_store::mvcc::change_set::{Change, Position};
 
+use crate::agreement::{Subject, Vote};
 use crate::auth::{Action, AuthCommand, Caller, Identity};
 use crate::cluster::ArchiveCommand;
 use crate::moving::MoveCommand;
@@ -74,6 +75,14 @@ impl Envelope {
             is_internal: matches!(request, Request::Compaction(_) | Request::Alarm(_)),
             request: Some(request),
             ..Self::default()
+        }
+    }
+
+    /// A member's digest or hash.
+    pub(crate) fn vote(vote: Vote, subject: Subject) -> Self {
+        Self {
+            is_copy: vote.is_copy,
+            ..Self::internal(vote.to_request(subject))
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::agreement::{Quarantine, Subject, Vote};
 use crate::apply::{CompactionWatch, State};
 use crate::cluster::Feature;
-use crate::proposal::{Applied, LeaderView, ProposalError, Proposer, ReadGate};
+use crate::proposal::{Applied, Envelope, LeaderView, ProposalError, Proposer, ReadGate};
 pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
 pub use survivor::SurvivorNote;
 pub use terms::{Phases, TaskResult, Terms};
@@ -59,7 +59,7 @@ impl Replica {
     /// # Errors
     /// As [`Proposer::propose`].
     pub async fn vote(&self, vote: Vote, subject: Subject) -> Result<(), ProposalError> {
-        let command = vote.to_envelope(subject);
+        let command = Envelope::vote(vote, subject);
         let (reply, _times) = self.proposer.submit(Client::INTERNAL, command).await?;
         Ok(reply.map(drop)?)
     }

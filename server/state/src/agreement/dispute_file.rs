@@ -1,0 +1,76 @@
+//! Keeps an open dispute through a restart.
+//!
+//! A member that has lost its quorum can raise no alarm, and the other party may never return to
+//! repeat its digest. The file: docs/formats/quarantine.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use quoin_base::atomic_file;
+use serde::{Deserialize, Serialize};
+
+const FILE_NAME: &str = "dispute.json";
+/// Enough for the votes of hundreds of members.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// What a restart must keep of a ballot; `ballots` explains the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Dispute {
+    pub(super) index: u64,
+    pub(super) base: u64,
+    pub(super) own: u128,
+    pub(super) votes: BTreeMap<u64, u128>,
+    pub(super) copies: BTreeSet<u64>,
+    pub(super) electors: BTreeSet<u64>,
+}
+
+/// The file of one member. One task writes it.
+#[derive(Debug, Default)]
+pub(super) struct DisputeFile {
+    /// Its path and content; `None` where no member runs on a real disk.
+    file: Mutex<Option<(PathBuf, Option<Dispute>)>>,
+}
+
+impl DisputeFile {
+    /// Reads the file in a member's directory, and keeps it there from now on. Blocks.
+    pub(super) fn keep_in(&self, directory: &Path) -> Option<Dispute> {
+        let path = directory.join(FILE_NAME);
+        let dispute = read(&path).unwrap_or_else(|error| {
+            let path = path.display();
+            tracing::warn!(%path, %error, "cannot read the file; compare the members' keys");
+            None
+        });
+        *self.file.lock() = Some((path, dispute.clone()));
+        dispute
+    }
+
+    /// Whether [`Self::write`] would change the file.
+    pub(super) fn differs_from(&self, dispute: Option<&Dispute>) -> bool {
+        (self.file.lock().as_ref()).is_some_and(|(_, written)| written.as_ref() != dispute)
+    }
+
+    /// Writes the file, or removes it for `None`. Blocks.
+    pub(super) fn write(&self, dispute: Option<Dispute>) -> io::Result<()> {
+        if let Some((path, written)) = &mut *self.file.lock() {
+            match &dispute {
+                Some(dispute) => atomic_file::write(path, &serde_json::to_vec(dispute)?)?,
+                None => atomic_file::remove(path)?,
+            }
+            *written = dispute;
+        }
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> io::Result<Option<Dispute>> {
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => {
+            let text = BufReader::new(file?.take(FILE_BYTES_MAX));
+            Ok(Some(serde_json::from_reader(text)?))
+        }
+    }
+}
