@@ -176,11 +176,7 @@ async fn a_write_whose_reply_would_not_fit_is_not_forwarded() {
 async fn writes_are_forwarded_to_another_member_while_etcds_leader_hashes() {
     let (etcd, quoin) = pair(as_etcd(Options::new(3).flags(CALM)), 3).await;
     let forwarder = (quoin.wait_leader().await.unwrap() + 1) % 3;
-    let detour = wait::until("puts at two members", moving::DEADLINE, async || {
-        tokio::select! {
-            _ = moving::act(&quoin, 0, moving::request(Verb::Rehearse)) => {}
-            () = async { loop { put(&quoin, forwarder, "k", "v").await; } } => {}
-        }
+    let puts_counts = async || {
         let mut counts = Vec::new();
         for member in etcd.running() {
             let (_, text) = http::get(etcd.member(member).unwrap().client_port, "/metrics")
@@ -189,13 +185,23 @@ async fn writes_are_forwarded_to_another_member_while_etcds_leader_hashes() {
             let line = text
                 .lines()
                 .find(|it| it.starts_with("grpc_server_started_total") && it.contains("\"Put\""));
-            counts.extend(line.map(|it| it.rsplit(' ').next().unwrap().parse::<u64>().unwrap()));
+            counts.push(line.map_or(0, |it| it.rsplit(' ').next().unwrap().parse().unwrap()));
         }
-        // `pair` has made four puts itself.
-        counts.retain(|count| *count > 4);
-        (counts.len() > 1)
+        counts
+    };
+    // The forwarder keeps this connection, so only a detour takes a put to a second member.
+    put(&quoin, forwarder, "k", "v").await;
+    let before: Vec<u64> = puts_counts().await;
+    let detour = wait::until("puts at two members", moving::DEADLINE, async || {
+        tokio::select! {
+            _ = moving::act(&quoin, 0, moving::request(Verb::Rehearse)) => {}
+            () = async { loop { put(&quoin, forwarder, "k", "v").await; } } => {}
+        }
+        let after = puts_counts().await;
+        let grown = before.iter().zip(&after).filter(|(old, new)| new > old);
+        (grown.count() > 1)
             .then_some(())
-            .ok_or(format!("{counts:?}"))
+            .ok_or(format!("{before:?}, then {after:?}"))
     });
     detour.await.unwrap();
 }
