@@ -66,7 +66,17 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
             }
         }
     };
-    if member.mark().timeline != mark.timeline {
+    let timeline = begin(worker, &mark.timeline, beginning).await?;
+    Ok((timeline, Survey::default()))
+}
+
+/// Begins a timeline in place of `old`, which is empty if the cluster has none.
+async fn begin(worker: &Worker, old: &str, beginning: Beginning) -> Result<Timeline, Error> {
+    let Worker {
+        member, archive, ..
+    } = worker;
+    let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
+    if member.mark().timeline != old {
         return Err(Error::Ended);
     }
     // Only here: later an older member must not block the hold, so it meets a command and stops.
@@ -84,7 +94,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         let announce = move |worker| ownership::announce(&worker, &timeline, &beginning);
         worker.run(announce).await?;
         let begin = ArchiveStep::Begin(id.clone());
-        member.commit(worker.term, &mark.timeline, begin).await
+        member.commit(worker.term, old, begin).await
     };
     let begun = begun.await;
     worker.requests.lock().is_leaving = false;
@@ -93,7 +103,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     archive.must_branch.store(false, Ordering::Relaxed);
     // Without this note the parent is still in the archive, but could not be written again.
     let _ = member.publish(&id, &parent).await;
-    match mark.timeline.as_str() {
+    match old {
         "" => tracing::info!(timeline = id, "began a timeline in the archive"),
         old => tracing::warn!(
             timeline = id,
@@ -101,7 +111,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
             "began a timeline in the archive, since this cluster's history has forked"
         ),
     }
-    Ok((open(&id), Survey::default()))
+    Ok(open(&id))
 }
 
 /// Whether an earlier leader has made more revisions of the same log than this member did. A copy
