@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_base::wall_time::JumpDetector;
-use quoin_proto::quoinpb::command::Request;
+use quoin_proto::quoinpb::{MemberAttributes, command::Request};
 use quoin_state::cluster::{TimeMark, unix_milliseconds};
 use quoin_state::replica::{Phases, Replica, TaskResult};
 
@@ -18,13 +18,36 @@ const READ_AGE_MAX: i64 = 3000;
 /// Runs until dropped.
 pub(super) async fn run(replica: Replica) {
     let terms = replica.terms(Phases::Seeded);
-    terms
-        .while_leading("time marks", |_term| mark(&replica))
-        .await;
+    let marking = terms.while_leading("time marks", |_term| mark(&replica));
+    tokio::join!(marking, correct(&replica));
+}
+
+/// Lowers the marks of a diverged leader after its term. Every member does this, because the next
+/// leader may have restarted and forgotten them. A follower that is wrong itself is quarantined.
+async fn correct(replica: &Replica) {
+    let mut leader = replica.leader.clone();
+    while leader.changed().await.is_ok() {
+        let corrections = || replica.cluster.time_mark_corrections();
+        while !corrections().is_empty() && !replica.quarantine.is_active() {
+            // The entries that this member lacks may have later marks for the same slots.
+            if replica.gate.pass().await.is_err() || !propose(replica, corrections()).await {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Whether all were applied.
+async fn propose(replica: &Replica, slots: impl IntoIterator<Item = MemberAttributes>) -> bool {
+    let propose = |slot| replica.proposer.propose(Request::MemberAttributes(slot));
+    let results = join_all(slots.into_iter().map(propose)).await;
+    results.iter().all(Result::is_ok)
 }
 
 async fn mark(replica: &Replica) -> TaskResult {
-    let mut marked = replica.cluster.timeline().last_position();
+    let last = replica.cluster.timeline().last_position();
+    // A diverged leader's mark must not stand in for those of the revisions that it has skipped.
+    let mut marked = last.filter(|it| it.revision <= replica.store.revision());
     let mut clock = JumpDetector::default();
     loop {
         if marked < Some(replica.store.newest_change())
@@ -37,8 +60,7 @@ async fn mark(replica: &Replica) -> TaskResult {
                 .into_iter()
                 .chain([mark])
                 .flat_map(TimeMark::attributes);
-            let propose = |slot| replica.proposer.propose(Request::MemberAttributes(slot));
-            if join_all(slots.map(propose)).await.iter().all(Result::is_ok) {
+            if propose(replica, slots).await {
                 marked = Some(mark.position());
             }
         }

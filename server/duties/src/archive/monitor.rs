@@ -10,7 +10,7 @@ use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
 
 use super::notes::{BaseSize, Checked, Standing};
-use super::{archivist::Archivist, shared::Archive};
+use super::{archivist::Archivist, backlog::Backlog, shared::Archive};
 
 /// A lag of this much more than the interval is logged.
 const LAG_MARGIN: Duration = Duration::from_secs(60);
@@ -23,7 +23,13 @@ const UNCONFIRMED_MAX: (u32, Duration) = (10, Duration::from_secs(10));
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let mut before = member.mark();
     let (mut gap_began, mut least_in_use_bytes) = (None, u64::MAX);
+    let mut was_quarantined = false;
     loop {
+        // The stamps of a state that a repair has replaced may date positions that are yet to come.
+        let is_quarantined = member.quarantine.is_active();
+        if std::mem::replace(&mut was_quarantined, is_quarantined) && !is_quarantined {
+            *archive.backlog.lock() = Backlog::default();
+        }
         let (mark, now) = (member.mark(), Instant::now());
         if mark.is_in_gap && !before.is_in_gap || mark.gaps_count > before.gaps_count {
             let archived_revision = mark.archived.unwrap_or_default().revision;

@@ -68,6 +68,8 @@ pub struct Cluster {
 struct State {
     /// Attributes by member id.
     attributes: BTreeMap<u64, MemberAttributes>,
+    /// By slot, the time marks that were ahead of this member's revision, lowered to that.
+    corrections: BTreeMap<u64, MemberAttributes>,
     /// Ids of members that were removed.
     removed: BTreeSet<u64>,
     /// "major.minor.patch", once a leader has decided it.
@@ -129,12 +131,9 @@ impl Cluster {
         self.state.read().removed.iter().copied().collect()
     }
 
-    /// Notes what a member says of itself.
+    #[cfg(test)]
     pub(crate) fn publish(&self, attributes: MemberAttributes) {
-        self.state
-            .write()
-            .attributes
-            .insert(attributes.member_id, attributes);
+        self.publish_at(attributes, i64::MAX);
     }
 
     /// Notes the feature level.

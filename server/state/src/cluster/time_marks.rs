@@ -4,7 +4,12 @@
 //! travel like the announcements of `features` instead: as attributes under ids that no member
 //! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
 //! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
+//!
+//! A diverged leader can mark a revision that the others have not reached, which would date their
+//! later changes too early. They must store that mark like any other, so they keep a correction
+//! in memory, and propose it once another member leads.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use quoin_base::wall_time::{self, Ambiguous};
@@ -15,6 +20,7 @@ use super::Cluster;
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
+const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,13 +85,35 @@ impl TimeMark {
 }
 
 impl Cluster {
+    /// Notes what a member says of itself, or a time mark, as applied at `revision`.
+    pub(crate) fn publish_at(&self, attributes: MemberAttributes, revision: i64) {
+        let (id, mut state) = (attributes.member_id, self.state.write());
+        if SLOTS.contains(&id) {
+            match TimeMark::parse(&attributes).filter(|mark| mark.revision > revision) {
+                Some(mark) => {
+                    let lowered = TimeMark::new(Position::of_revision(revision), mark.time);
+                    let slots = lowered.attributes().into_iter();
+                    let slot = slots.filter(|it| it.member_id == id).map(|it| (id, it));
+                    state.corrections.extend(slot);
+                }
+                None => drop(state.corrections.remove(&id)),
+            }
+        }
+        state.attributes.insert(id, attributes);
+    }
+
+    /// The attributes that lower the marks which were ahead of this member's revision.
+    pub fn time_mark_corrections(&self) -> Vec<MemberAttributes> {
+        self.state.read().corrections.values().cloned().collect()
+    }
+
     /// The marks that this member has applied.
     pub fn timeline(&self) -> Timeline {
         let state = self.state.read();
-        let slots = state.attributes.range(TIME_MARK_ID..=TIME_MARK_ID | 0xffff);
+        let slots = state.attributes.range(SLOTS);
         Timeline(
             slots
-                .filter_map(|(_, slot)| TimeMark::parse(slot))
+                .filter_map(|(id, slot)| TimeMark::parse(state.corrections.get(id).unwrap_or(slot)))
                 .collect(),
         )
     }
@@ -174,6 +202,20 @@ mod tests {
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
+    }
+
+    #[test]
+    fn a_mark_ahead_of_the_revision_is_lowered_and_corrected_once() {
+        let cluster = Cluster::default();
+        let apply = |slot| cluster.publish_at(slot, 5);
+        for (revision, time) in [(5, 1000), (6, 2000)] {
+            let mark = TimeMark::new(Position::of_revision(revision), time);
+            mark.attributes().into_iter().for_each(apply);
+        }
+        let dated = || cluster.timeline().at(9000).unwrap().unwrap().revision;
+        assert_eq!((dated(), cluster.time_mark_corrections().len()), (5, 3));
+        cluster.time_mark_corrections().into_iter().for_each(apply);
+        assert_eq!((dated(), cluster.time_mark_corrections().len()), (5, 0));
     }
 
     #[test]
