@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use crate::archive_cli::clock::marked_time;
 use crate::client_tls::{command, succeed};
+use crate::recover::{plan, recovered};
 use crate::support::{CALM, incompressible, put, put_request};
 
 /// An archive behind a link, which a test can point at a file to make every operation fail.
@@ -451,6 +452,32 @@ async fn the_upload_of_a_corrupt_leader_is_no_fork_for_a_successor_that_sees_it_
         .await
         .unwrap();
     wait_distrusted_and_left(&place).await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_recovered_from_a_dispute_distrusts_the_lost_ones_timeline() {
+    let place = Place::new();
+    let mut cluster = place.cluster(3, &[CALM[0]]).await;
+    let leader = cluster.wait_leader().await.unwrap();
+    let (right, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.terminate(absent).await.unwrap();
+    corrupt_leader(&cluster).await;
+    let data = [right, absent].map(|it| cluster.member(it).unwrap().data.clone());
+    let objector = cluster.process(right).unwrap();
+    let objection = objector.wait_output("states of members differ", wait::DEADLINE);
+    objection.await.unwrap();
+    cluster.kill_all().unwrap();
+
+    let plan = plan(&[&data[0], &data[1]]).to_string();
+    assert!(plan.contains("this one may be wrong"), "{plan}");
+    let (mut new, _) = recovered(&[&data[0], &data[1]], &["--accept-missing-writes"]);
+    let archive = format!("--archive={}", place.url());
+    new.set_flags(0, &[&archive]).unwrap();
+    new.start_all().unwrap();
+    let is_marked = || place.catalogs()[0].is_distrusted;
+    wait::until_true("the mark", wait::DEADLINE, is_marked)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

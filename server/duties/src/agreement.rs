@@ -236,10 +236,8 @@ impl AgreementDuty {
     }
 
     async fn save_dispute(&self) {
-        // A crash can take back that the tie's alarm was applied, so its dispute stays on disk.
-        if !self.alarms.is_tied()
-            && let Err(error) = (self.agreement.save_dispute(self.quarantine.is_active())).await
-        {
+        let saved = (self.agreement).save_dispute(self.quarantine.is_active(), &self.backend);
+        if let Err(error) = saved.await {
             tracing::warn!(%error, "cannot change the file dispute.json; trying again");
         }
     }

@@ -13,8 +13,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message as _;
 use quoin_failpoint::failpoint;
-use quoin_state::cluster::origin;
+use quoin_state::cluster::{ArchiveMark, origin};
 use quoin_store::{
     backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
     encryption::Keyring,
@@ -93,6 +94,15 @@ impl NewDirectory {
     /// Records the timeline of the archive that the received state is from.
     pub(crate) fn set_provenance(&mut self, provenance: &Provenance) {
         provenance.store_in(&mut self.staging);
+    }
+
+    /// Has the first leader record in the archive that the timeline of `mark` may be wrong.
+    pub(crate) fn distrust(&mut self, mark: &ArchiveMark) {
+        let mark = ArchiveMark {
+            distrusted: mark.timeline.clone(),
+            ..mark.clone()
+        };
+        (self.staging).put_meta(backend::ARCHIVE_ROW, mark.encode_to_vec().into());
     }
 
     /// The parent for a `Scratch` on the same volume, which the caller drops before

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use quoin_state::agreement::CopyMark;
+use quoin_state::agreement::{CopyMark, Quarantine, has_dispute_in};
+use quoin_state::cluster::ArchiveMark;
 
 use crate::{
     error::OfflineError,
@@ -68,23 +69,47 @@ pub(crate) fn find(
             )
         }));
     }
-    let witnesses_count = |of: &Report| {
-        let same = compared.iter().filter(|(it, _)| it.digest == of.digest);
-        same.filter(|(_, is_copy)| !is_copy).count()
-    };
-    let other = reports.find(|other| contradict(chosen, other));
-    let other = other.filter(|other| witnesses_count(chosen) <= witnesses_count(other));
-    Ok(other.map(|other| {
+    let holders =
+        |of: &Report| Vec::from_iter(compared.iter().filter(|it| it.0.digest == of.digest));
+    // A copy may repeat the chosen state's fault. One that contradicts it cannot.
+    let witnesses_count = (holders(chosen).iter().filter(|(_, is_copy)| !is_copy)).count();
+    let is_rival = |it: &&Report| contradict(chosen, it) && witnesses_count <= holders(it).len();
+    Ok(reports.find(is_rival).map(|other| {
         format!(
             "the states of {} and {} differ at entry {}, and one of them went wrong: {} of the \
-             directories given have the first, {} the second; leave out the wrong one",
+             directories given have the first, {} the second{}; leave out the wrong one",
             chosen.directory.display(),
             other.directory.display(),
             chosen.last.index,
-            witnesses_count(chosen),
-            witnesses_count(other),
+            holders(chosen).len(),
+            holders(other).len(),
+            match compared.iter().any(|(_, is_copy)| *is_copy) {
+                true => ", but those with the file member/COPIED may only repeat another's",
+                false => "",
+            },
         )
     }))
+}
+
+/// Whether the members had found a difference that they had not settled.
+pub(crate) fn was_open(survivors: &[Survivor], state: &State) -> bool {
+    state.alarms.is_tied() || (survivors.iter()).any(|it| has_dispute_in(&it.member_directory))
+}
+
+/// Whether a member that has uploaded to the timeline of `state` may have been wrong. The cluster
+/// may have been lost before its leader could record that in the archive.
+pub(crate) fn taints_timeline(survivors: &[Survivor], state: &State, cluster_id: u64) -> bool {
+    let writers = ArchiveMark::read(&state.backend.read(), cluster_id).writers;
+    let is_suspect = |it: &Survivor| {
+        let is_contradicted = || (survivors.iter()).any(|to| contradict(&it.report, &to.report));
+        writers.contains(&it.report.member_id) && (has_diverged(it) || is_contradicted())
+    };
+    was_open(survivors, state) || survivors.iter().any(is_suspect)
+}
+
+fn has_diverged(survivor: &Survivor) -> bool {
+    let quarantine = Quarantine::open(&survivor.member_directory).ok();
+    (quarantine.and_then(|it| it.divergence())).is_some_and(|it| !it.is_unreadable)
 }
 
 /// The survivor's report, as if it had applied the longer log of `source` too. Only digests of one

@@ -27,6 +27,8 @@ pub struct StateExport {
     pub damage: Vec<String>,
     /// The log is whole and in the state to its end: nothing that the member had is missing.
     pub is_whole: bool,
+    /// The member's state differed from another's, and no majority had said which is right.
+    pub was_disputed: bool,
 }
 
 impl StateExport {
@@ -40,7 +42,7 @@ impl StateExport {
         told: Told<'_>,
     ) -> Result<Self, OfflineError> {
         let plan = Plan::make(std::slice::from_ref(source), work_directory, told)?;
-        let is_quarantined = plan.has_quarantined();
+        let (is_quarantined, was_disputed) = (plan.has_quarantined(), plan.was_disputed());
         let (report, state) = plan.into_state()?;
         if is_quarantined {
             return Err(OfflineError::Unusable(report.damage.join("; ")));
@@ -49,6 +51,7 @@ impl StateExport {
             revision: state.store.revision(),
             uncommitted_count: state.last.index.saturating_sub(report.committed_index),
             is_whole: report.is_log_sound && state.last == report.last,
+            was_disputed,
             damage: report.damage,
             state,
         })

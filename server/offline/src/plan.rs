@@ -163,12 +163,12 @@ impl Plan {
             .filter(|(position, _)| is_behind && *position != freshest)
             .and(survivors.get(freshest))
             .map(|survivor| unreached(&survivor.report, common_index));
-        let is_tied = chosen.as_ref().is_some_and(|(_, it)| it.alarms.is_tied());
+        let is_open = (chosen.as_ref()).is_some_and(|(_, it)| dispute::was_open(&survivors, it));
         let doubt = fork
             .clone()
             .or(dispute.clone())
             .or_else(|| match &survivors[..] {
-                _ if is_tied => {
+                _ if is_open => {
                     Some("the members' states were tied, and this one may be wrong".into())
                 }
                 [only] if only.is_quarantined => {
@@ -205,6 +205,19 @@ impl Plan {
 
     pub(crate) fn has_quarantined(&self) -> bool {
         self.survivors.iter().any(|it| it.is_quarantined)
+    }
+
+    /// Whether the members had found a difference between their states, and not settled it.
+    pub(crate) fn was_disputed(&self) -> bool {
+        (self.state()).is_some_and(|state| dispute::was_open(&self.survivors, state))
+    }
+
+    /// Whether the archive may have the uploads of a member whose state was wrong.
+    #[doc(hidden)]
+    pub fn distrusts_archive(&self) -> bool {
+        (self.state().zip(self.chosen())).is_some_and(|(state, report)| {
+            dispute::taints_timeline(&self.survivors, state, report.cluster_id)
+        })
     }
 
     /// What the freshest log has and no usable state leads up to, if anything.

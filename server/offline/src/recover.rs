@@ -141,6 +141,7 @@ impl Plan {
         }
         let was_there = self.was_made(&founder)?;
         let (amount, is_complete) = (self.revision_bump(), self.verdict().is_complete());
+        let is_distrusted = self.distrusts_archive();
         let (source, mut state) = self.into_state()?;
         if amount > 0 {
             bump(&mut state, amount, &source.directory)?;
@@ -171,9 +172,12 @@ impl Plan {
                 progress.advance(bytes - progress.done, told);
             })?;
             let view = state.backend.read();
+            let mark = ArchiveMark::read(&view, recovery.source.cluster_id);
+            if is_distrusted && !mark.timeline.is_empty() {
+                directory.distrust(&mark);
+            }
             if let Some(mut provenance) = Provenance::of_state(&view) {
                 // A cluster that never archived passes its own source on unchanged.
-                let mark = ArchiveMark::read(&view, recovery.source.cluster_id);
                 match mark.timeline == provenance.timeline {
                     true => provenance.is_complete |= is_complete,
                     false => provenance = provenance.founding_at(view.revision()),

@@ -106,6 +106,7 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         }
         crate::output::write(text.as_bytes())?;
         match state.is_whole {
+            true if state.was_disputed => Err(Failure::new(STATUS_ERROR, DISPUTED)),
             true => Ok(()),
             // Not for stderr alone: a script would go on and remove the directory.
             false => Err(Failure::new(STATUS_ERROR, NOT_WHOLE)),
@@ -113,6 +114,9 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
     })
     .await
 }
+
+const DISPUTED: &str = "the file may have wrong data, because the members' states were tied; \
+    see docs/corruption.md, and export the member whose state is right";
 
 /// The end of the log could not be applied, or there is none.
 const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because the member's log \

@@ -50,7 +50,12 @@ fn show(sources: &[Source], work: &Path, printer: Printer) -> Result<(), Failure
 }
 
 fn warn_of_other_copies(plan: &Plan) {
-    if plan.has_had_archive() && !plan.verdict().is_complete() {
+    if plan.has_had_archive() && plan.distrusts_archive() {
+        crate::complain(
+            "Warning: the members' states differed, so this cluster's archive may have wrong data. \
+             The recovered cluster marks that timeline as distrusted when it first uploads there.",
+        );
+    } else if plan.has_had_archive() && !plan.verdict().is_complete() {
         crate::complain(
             "Warning: this cluster has had an archive. If `quoinctl archive list URL` shows a later \
              revision than the plan, restore that instead.",

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use quoin_archive::{Cause, Head, Kind, Object, Parent, Timeline};
-use quoin_state::cluster::{ArchiveStep, Feature};
+use quoin_state::cluster::{ArchiveMark, ArchiveStep, Feature};
 use quoin_store::mvcc::Feed;
 use quoin_store::mvcc::change_set::Effect;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -28,7 +28,10 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         })
     };
     let beginning = match (&*mark.timeline, &*mark.distrusted) {
-        ("", "") => Beginning::First,
+        ("", "") => {
+            worker.run(|worker| distrust_inherited(&worker)).await?;
+            Beginning::First
+        }
         ("", distrusted) => after_distrusted(distrusted),
         (id, _) => {
             let (timeline, archived) = (open(id), mark.archived);
@@ -112,6 +115,18 @@ async fn begin(worker: &Worker, old: &str, beginning: Beginning) -> Result<Timel
         ),
     }
     Ok(open(&id))
+}
+
+/// Marks a timeline whose cluster was lost before it could do so. The first timeline of this
+/// cluster will replace the only record of it. Blocks.
+fn distrust_inherited(worker: &Worker) -> Result<(), Error> {
+    if let Some(id) = ArchiveMark::last_distrusted(&worker.member.backend.read()) {
+        let timeline = Timeline::new(Arc::clone(&worker.archive.target.storage), &id);
+        if !timeline.is_distrusted()? && !timeline.bases()?.is_empty() {
+            timeline.distrust()?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether an earlier leader has made more revisions of the same log than this member did. A copy

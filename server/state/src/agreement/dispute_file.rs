@@ -65,6 +65,11 @@ impl DisputeFile {
     }
 }
 
+/// Whether a member's directory has an open dispute, or may have one. Blocks.
+pub fn has_dispute_in(directory: &Path) -> bool {
+    directory.join(FILE_NAME).try_exists().unwrap_or(true)
+}
+
 fn read(path: &Path) -> io::Result<Option<Dispute>> {
     match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

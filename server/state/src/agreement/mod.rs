@@ -39,7 +39,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quoin_base::blocking;
 use quoin_proto::quoinpb::{StateDigest, StateHash, command::Request};
-use quoin_store::{backend::Digest, mvcc::ReadTransaction};
+use quoin_store::backend::{Backend, Digest};
+use quoin_store::mvcc::ReadTransaction;
 use tokio::sync::{Notify, watch};
 
 use self::{
@@ -51,6 +52,7 @@ use self::{
 
 pub use ballots::{Finding, Vote};
 pub use copy_mark::CopyMark;
+pub use dispute_file::has_dispute_in;
 pub(crate) use hashes::PinnedView;
 pub use hashes::value_of;
 pub use quarantine::QuarantineError;
@@ -164,11 +166,15 @@ impl Agreement {
     ///
     /// # Errors
     /// The file cannot be changed; the next call tries again.
-    pub async fn save_dispute(&self, is_quarantined: bool) -> io::Result<()> {
+    pub async fn save_dispute(&self, is_quarantined: bool, backend: &Backend) -> io::Result<()> {
         let dispute = self.inner.state.lock().ballots.own_dispute();
         let dispute = dispute.filter(|_| !is_quarantined);
         if !self.inner.dispute_file.differs_from(dispute.as_ref()) {
             return Ok(());
+        }
+        if dispute.is_none() && !is_quarantined {
+            // Else a crash could take back the alarm that has replaced the dispute.
+            backend.checkpoint().await.map_err(io::Error::other)?;
         }
         let inner = Arc::clone(&self.inner);
         let written = blocking::spawn(move || inner.dispute_file.write(dispute)).await;
@@ -352,6 +358,7 @@ impl Agreement {
         let mut state = self.inner.state.lock();
         state.ballots.note_alarm(member_id);
         state.hash_ballots.note_alarm(member_id);
+        self.inner.attention.notify_one();
     }
 
     /// A CORRUPT alarm that [`Self::review`] has called for and nobody has raised: another member's

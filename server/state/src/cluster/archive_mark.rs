@@ -40,7 +40,7 @@ pub struct ArchiveMark {
     /// How often a stopping member has asked the leader to upload.
     #[prost(uint64, tag = "9")]
     pub flushes_count: u64,
-    /// The last timeline that ended because one of its writers was quarantined; may be empty.
+    /// The last timeline that ended because one of its writers may have been wrong; may be empty.
     #[prost(string, tag = "10")]
     pub distrusted: String,
 }
@@ -95,6 +95,12 @@ impl ArchiveMark {
     /// The mark of the cluster `cluster_id`; an empty one if it has never archived.
     pub fn read(view: &ReadTransaction, cluster_id: u64) -> Self {
         Self::of_row(view.row(Table::Meta, ARCHIVE_ROW), cluster_id)
+    }
+
+    /// The last distrusted timeline, also if the mark is of the cluster that this was made from.
+    pub fn last_distrusted(view: &ReadTransaction) -> Option<String> {
+        let mark = Self::decode(view.row(Table::Meta, ARCHIVE_ROW)?).ok()?;
+        Some(mark.distrusted).filter(|id| !id.is_empty())
     }
 
     /// Holds after every command that has made this mark of `before`. Does nothing in release
