@@ -2,12 +2,15 @@
 
 use std::path::PathBuf;
 
+use quoin_client::{Client, Config};
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
+use quoin_proto::quoinapipb::RevisionAtRequest;
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving::start_follower;
+use quoin_tests::moving::{as_etcd, start_follower};
 use quoin_tests::{http, wait};
 
+use crate::archive_cli::clock::{marked_time, now};
 use crate::client_tls::{command, finish, succeed};
 use crate::digest::{plant, repair, wait_alarms, wait_quarantined};
 use crate::managed::start;
@@ -191,6 +194,74 @@ async fn a_recovery_compares_states_whose_logs_end_at_different_entries() {
     let data = [tie.wrong, tie.right].map(|it| cluster.member(it).unwrap().data.clone());
     let plan = plan(&[&data[0], &data[1]]).to_string();
     assert!(plan.contains("one of them went wrong"), "{plan}");
+
+    // A copy that differs does not repeat the other's fault.
+    std::fs::write(data[1].join("member/COPIED"), "").unwrap();
+    let fresh = data[0].with_extension("new");
+    let [wrong, right, fresh] = [&data[0], &data[1], &fresh].map(|it| it.to_str().unwrap());
+    let peer_url = "--initial-advertise-peer-urls=http://127.0.0.1:1";
+    let flags = ["recover", "--apply", peer_url, "--data-dir", fresh];
+    let refused = refusal(&[&flags[..], &[wrong, right]].concat());
+    assert!(refused.contains("1 the second"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_alarm_of_a_tie_replaces_its_dispute_and_fails_an_export() {
+    let mut tie = Tie::prepare(&["--state-digest-interval=200ms"]).await;
+    tie.diverge().await;
+    wait_alarms(&tie.cluster, tie.right, &[0]).await;
+    let data = tie.cluster.member(tie.right).unwrap().data.clone();
+    let is_removed = || !data.join("member/dispute.json").exists();
+    wait::until_true("the removal", wait::DEADLINE, is_removed)
+        .await
+        .unwrap();
+    tie.cluster.kill_all().unwrap();
+    let file = data.with_extension("db");
+    let [data, file] = [&data, &file].map(|it| it.to_str().unwrap());
+    let refused = refusal(&["export", "--data-dir", data, "--to-etcd", file]);
+    assert!(refused.contains("states were tied"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_time_mark_of_a_wrong_leader_does_not_date_a_later_write() {
+    let options = Options::new(3).flags([CALM[0], "--state-digest-interval=1h"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let wrong = cluster.wait_leader().await.unwrap();
+    let (right, restarted) = ((wrong + 1) % 3, (wrong + 2) % 3);
+    let wrong_id = cluster.member_id(right, wrong).await.unwrap();
+    let at_wrong = Client::new(Config::new([cluster.url(wrong)])).unwrap();
+    let marked = async |time| {
+        let found = at_wrong.revision_at(RevisionAtRequest { time }).await;
+        found.map(|it| it.revision).map_err(|it| it.to_string())
+    };
+    put(&cluster, right, "key", "first").await;
+    marked_time(&cluster).await;
+    let port = cluster.member(wrong).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    let before = put(&cluster, right, "key", "before").await;
+    let time = wait::until("the wrong mark", wait::DEADLINE, async || {
+        let time = now() - 10;
+        let revision = marked(time).await?;
+        (revision > before)
+            .then_some(time)
+            .ok_or(revision.to_string())
+    });
+    let time = time.await.unwrap();
+    // A start compares the states.
+    cluster.terminate(restarted).await.unwrap();
+    cluster.start_member(restarted).unwrap();
+    wait_quarantined(&cluster, wrong).await;
+    wait_alarms(&cluster, right, &[wrong_id]).await;
+    repair(&cluster, wrong_id).unwrap();
+    put(&cluster, right, "key", "after").await;
+    let lowered = wait::until("the correction", wait::DEADLINE, async || {
+        let revision = marked(time).await?;
+        (revision <= before)
+            .then_some(())
+            .ok_or(revision.to_string())
+    });
+    lowered.await.unwrap();
 }
 
 #[tokio::test]
@@ -208,6 +279,45 @@ async fn a_client_of_a_standby_passes_over_a_quarantined_member() {
     succeed(&mut command(&format!(
         "--endpoints={urls} --command-timeout=60s alarm list"
     )));
+}
+
+#[tokio::test]
+async fn a_target_in_a_tie_forwards_no_write_and_names_the_alarm() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    let target = start_follower(Options::new(1), &etcd.urls()).await.unwrap();
+    let tie = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: 0,
+        alarm: AlarmType::Corrupt.into(),
+    };
+    let mut client = MaintenanceClient::new(target.channel(0).unwrap());
+    client.alarm(tie).await.unwrap();
+    let refused = target.kv(0).unwrap().put(put_request("key", "")).await;
+    assert_eq!(refused.unwrap_err().code(), tonic::Code::DataLoss);
+    assert_eq!(get(&etcd, 0, "key").await, None);
+    let line = format!("--endpoints={} move status", target.url(0));
+    let (_, output, _) = finish(&mut command(&line), "");
+    assert!(output.contains("under a CORRUPT alarm"), "{output}");
+}
+
+#[tokio::test]
+async fn a_quarantined_learner_is_repaired() {
+    let options = Options::new(1).flags(["--state-digest-interval=200ms"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    cluster.add_member(0, true).await.unwrap();
+    cluster.start_member(1).unwrap();
+    let learner = cluster.process(1).unwrap();
+    let served = learner.wait_output("ready to serve client requests", wait::DEADLINE);
+    served.await.unwrap();
+    let id = cluster.member_id(0, 1).await.unwrap();
+    let port = cluster.member(1).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    put(&cluster, 0, "key", "diverges").await;
+    wait_quarantined(&cluster, 1).await;
+    wait_alarms(&cluster, 0, &[id]).await;
+    repair(&cluster, id).unwrap();
+    wait_alarms(&cluster, 0, &[]).await;
 }
 
 #[tokio::test]

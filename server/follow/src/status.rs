@@ -18,6 +18,7 @@ const DRILL: &str = "this cluster was promoted without --follow, as in a drill, 
     source's writes since; point the clients at it only if the source and its archive are lost";
 const UNDEPOSED: &str = "the old source was never deposed, so it takes writes too if it returns or \
     restores its archive; name it in --follow, or dismantle it and run `quoinctl move finish`";
+const TIE: &str = "this cluster refuses writes under a CORRUPT alarm; run `quoinctl status`";
 const BEHIND: &str = "the reverse replication has not caught up since this cluster's start";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
@@ -103,10 +104,12 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         && local.revision() > mark.mirrored_revision
         && Note::ReverseReplication.is_set(local);
     let behind = is_behind.then(|| BEHIND.to_owned());
+    let tie = (local.alarms.is_tied() && mark.phase() != MovePhase::None).then(|| TIE.to_owned());
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
         .into_iter()
+        .chain(&tie)
         .chain(&difference)
         .chain(&rival)
         .chain(stale)

@@ -116,9 +116,11 @@ impl Method {
         self.is_streaming || matches!(self.handler, Handler::Generated(Lock | Election))
     }
 
-    /// Whether it concerns members or alarms, and no data.
+    /// Whether it concerns members, their leader or alarms, and no data.
     pub(super) fn is_administration(&self) -> bool {
-        self.handler == Handler::Generated(ServiceName::Cluster) || self.path.ends_with("/Alarm")
+        let names = ["/Alarm", "/MoveLeader", "/Repair"];
+        self.handler == Handler::Generated(ServiceName::Cluster)
+            || names.iter().any(|name| self.path.ends_with(name))
     }
 
     const fn while_seeding(mut self) -> Self {
@@ -256,7 +258,7 @@ pub static METHODS: &[Method] = {
         tonic("/grpc.health.v1.Health/Watch", Health, Public).reading()
             .streaming().on_learner().in_quarantine(),
 
-        tonic("/quoinrepairpb.Repair/Repair", Repair, Root).in_quarantine(),
+        tonic("/quoinrepairpb.Repair/Repair", Repair, Root).on_learner().in_quarantine(),
 
         tonic("/quoinapipb.Quoin/History", Quoin, PerRequest).reading().at(&["quoin/history"]),
         tonic("/quoinapipb.Quoin/Diff", Quoin, PerRequest).reading().at(&["quoin/diff"]),

@@ -16,7 +16,7 @@ use crate::wrong_data::{copy, replace};
 
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
 
-fn now() -> i64 {
+pub(crate) fn now() -> i64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 

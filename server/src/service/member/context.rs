@@ -149,10 +149,10 @@ impl Context {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
         let timer = durations.timer(started);
         let (result, times) = match self.moving.may_refuse_writes() {
-            true => Box::pin(self.write_during_move(call, request)).await,
-            false if self.alarms.corrupt() && Box::pin(self.is_still_corrupt()).await => {
+            _ if self.alarms.corrupt() && Box::pin(self.is_still_corrupt()).await => {
                 (Err(status::corrupt()), Times::default())
             }
+            true => Box::pin(self.write_during_move(call, request)).await,
             false => {
                 let (result, times) = flatten(
                     (self.proposer)
