@@ -22,18 +22,26 @@ pub(super) async fn run(replica: Replica) {
     tokio::join!(marking, correct(&replica));
 }
 
-/// Lowers the marks of a diverged leader after its term. Every member does this, because the next
-/// leader may have restarted and forgotten them. A follower that is wrong itself is quarantined.
+/// Lowers the marks of a diverged leader. Every member does this, because the next leader may have
+/// restarted and forgotten them. A follower may be the wrong one itself, so it needs a witness.
 async fn correct(replica: &Replica) {
-    let mut leader = replica.leader.clone();
-    while leader.changed().await.is_ok() {
-        let corrections = || replica.cluster.time_mark_corrections();
-        while !corrections().is_empty() && !replica.quarantine.is_active() {
-            // The entries that this member lacks may have later marks for the same slots.
-            if replica.gate.pass().await.is_err() || !propose(replica, corrections()).await {
-                tokio::time::sleep(INTERVAL).await;
-            }
+    let corrections = || {
+        let (agreement, alarms) = (&replica.agreement, &replica.alarms);
+        if agreement.is_disputed() || alarms.is_tied() || replica.quarantine.is_active() {
+            return Vec::new();
         }
+        let confirmed_index = match replica.node.membership().len() {
+            1 => u64::MAX,
+            _ => agreement.tally().equal_index,
+        };
+        replica.cluster.time_mark_corrections(confirmed_index)
+    };
+    loop {
+        // The entries that this member lacks may have later marks for the same slots.
+        if !corrections().is_empty() && replica.gate.pass().await.is_ok() {
+            propose(replica, corrections()).await;
+        }
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
@@ -45,9 +53,14 @@ async fn propose(replica: &Replica, slots: impl IntoIterator<Item = MemberAttrib
 }
 
 async fn mark(replica: &Replica) -> TaskResult {
-    let last = replica.cluster.timeline().last_position();
-    // A diverged leader's mark must not stand in for those of the revisions that it has skipped.
-    let mut marked = last.filter(|it| it.revision <= replica.store.revision());
+    let last = || replica.cluster.timeline().last_position();
+    if last().is_some_and(|it| it.revision > replica.store.revision()) {
+        // Apply publishes a mark before the revision of its batch.
+        replica.gate.pass().await?;
+        let index = replica.node.status().applied_index;
+        (replica.cluster).review_time_marks(replica.store.revision(), index);
+    }
+    let mut marked = last();
     let mut clock = JumpDetector::default();
     loop {
         if marked < Some(replica.store.newest_change())

@@ -489,7 +489,7 @@ impl Applier {
         }
         let (key, value) = cluster::member_row(&attributes);
         context.tx.put_row(Table::Members, &key, &value);
-        (self.state.cluster).publish_at(attributes, context.tx.current());
+        (self.state.cluster).publish_at(attributes, context.tx.current(), context.index);
         Ok(Outcome::Done)
     }
 

@@ -68,8 +68,9 @@ pub struct Cluster {
 struct State {
     /// Attributes by member id.
     attributes: BTreeMap<u64, MemberAttributes>,
-    /// By slot, the time marks that were ahead of this member's revision, lowered to that.
-    corrections: BTreeMap<u64, MemberAttributes>,
+    /// By slot, the time marks that were ahead of this member's revision, lowered to that, and
+    /// the log index at which that was seen.
+    corrections: BTreeMap<u64, (MemberAttributes, u64)>,
     /// Ids of members that were removed.
     removed: BTreeSet<u64>,
     /// "major.minor.patch", once a leader has decided it.
@@ -133,7 +134,7 @@ impl Cluster {
 
     #[cfg(test)]
     pub(crate) fn publish(&self, attributes: MemberAttributes) {
-        self.publish_at(attributes, i64::MAX);
+        self.publish_at(attributes, i64::MAX, 0);
     }
 
     /// Notes the feature level.

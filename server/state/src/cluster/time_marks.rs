@@ -7,7 +7,7 @@
 //!
 //! A diverged leader can mark a revision that the others have not reached, which would date their
 //! later changes too early. They must store that mark like any other, so they keep a correction
-//! in memory, and propose it once another member leads.
+//! in memory, and propose it once another member has confirmed their state.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -84,27 +84,47 @@ impl TimeMark {
     }
 }
 
+/// What belongs in place of `slot`, if its mark is ahead of `revision`.
+fn lowered(slot: &MemberAttributes, revision: i64) -> Option<MemberAttributes> {
+    let mark = TimeMark::parse(slot).filter(|mark| mark.revision > revision)?;
+    let slots = TimeMark::new(Position::of_revision(revision), mark.time).attributes();
+    slots.into_iter().find(|it| it.member_id == slot.member_id)
+}
+
 impl Cluster {
-    /// Notes what a member says of itself, or a time mark, as applied at `revision`.
-    pub(crate) fn publish_at(&self, attributes: MemberAttributes, revision: i64) {
+    /// Notes what a member says of itself, or a time mark, as applied at `revision` and `index`.
+    pub(crate) fn publish_at(&self, attributes: MemberAttributes, revision: i64, index: u64) {
         let (id, mut state) = (attributes.member_id, self.state.write());
         if SLOTS.contains(&id) {
-            match TimeMark::parse(&attributes).filter(|mark| mark.revision > revision) {
-                Some(mark) => {
-                    let lowered = TimeMark::new(Position::of_revision(revision), mark.time);
-                    let slots = lowered.attributes().into_iter();
-                    let slot = slots.filter(|it| it.member_id == id).map(|it| (id, it));
-                    state.corrections.extend(slot);
-                }
-                None => drop(state.corrections.remove(&id)),
-            }
+            match lowered(&attributes, revision) {
+                Some(slot) => state.corrections.insert(id, (slot, index)),
+                None => state.corrections.remove(&id),
+            };
         }
         state.attributes.insert(id, attributes);
     }
 
-    /// The attributes that lower the marks which were ahead of this member's revision.
-    pub fn time_mark_corrections(&self) -> Vec<MemberAttributes> {
-        self.state.read().corrections.values().cloned().collect()
+    /// Finds again what a restart has forgotten: the marks that are still ahead of `revision`.
+    #[doc(hidden)]
+    pub fn review_time_marks(&self, revision: i64, index: u64) {
+        let state = &mut *self.state.write();
+        for (id, slot) in state.attributes.range(SLOTS) {
+            if let Some(slot) = lowered(slot, revision) {
+                state.corrections.entry(*id).or_insert((slot, index));
+            }
+        }
+    }
+
+    /// The attributes that lower the marks which were ahead of this member's revision. None unless
+    /// its state is known to be right at `confirmed_index`, which must follow the first of them.
+    #[doc(hidden)]
+    pub fn time_mark_corrections(&self, confirmed_index: u64) -> Vec<MemberAttributes> {
+        let state = self.state.read();
+        let all = || state.corrections.values();
+        match all().any(|(_, index)| *index <= confirmed_index) {
+            true => all().map(|(slot, _)| slot.clone()).collect(),
+            false => Vec::new(),
+        }
     }
 
     /// The marks that this member has applied.
@@ -113,7 +133,9 @@ impl Cluster {
         let slots = state.attributes.range(SLOTS);
         Timeline(
             slots
-                .filter_map(|(id, slot)| TimeMark::parse(state.corrections.get(id).unwrap_or(slot)))
+                .filter_map(|(id, slot)| {
+                    TimeMark::parse(state.corrections.get(id).map_or(slot, |it| &it.0))
+                })
                 .collect(),
         )
     }
@@ -205,17 +227,20 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_ahead_of_the_revision_is_lowered_and_corrected_once() {
+    fn a_mark_ahead_of_the_revision_is_lowered_and_corrected_by_a_confirmed_member() {
         let cluster = Cluster::default();
-        let apply = |slot| cluster.publish_at(slot, 5);
-        for (revision, time) in [(5, 1000), (6, 2000)] {
-            let mark = TimeMark::new(Position::of_revision(revision), time);
-            mark.attributes().into_iter().for_each(apply);
-        }
+        let apply = |slot| cluster.publish_at(slot, 5, 70);
+        let mark = TimeMark::new(Position::of_revision(6), 2000);
+        mark.attributes().into_iter().for_each(apply);
         let dated = || cluster.timeline().at(9000).unwrap().unwrap().revision;
-        assert_eq!((dated(), cluster.time_mark_corrections().len()), (5, 3));
-        cluster.time_mark_corrections().into_iter().for_each(apply);
-        assert_eq!((dated(), cluster.time_mark_corrections().len()), (5, 0));
+        let count = |confirmed_index| cluster.time_mark_corrections(confirmed_index).len();
+        assert_eq!((dated(), count(69), count(70)), (5, 0, 3));
+        cluster.state.write().corrections.clear();
+        cluster.review_time_marks(5, 80);
+        assert_eq!((dated(), count(79), count(80)), (5, 0, 3));
+        let corrections = cluster.time_mark_corrections(80);
+        corrections.into_iter().for_each(apply);
+        assert_eq!((dated(), count(u64::MAX)), (5, 0));
     }
 
     #[test]
