@@ -236,7 +236,8 @@ impl AgreementDuty {
     }
 
     async fn save_dispute(&self) {
-        let saved = (self.agreement).save_dispute(self.quarantine.is_active(), &self.backend);
+        let tied = self.alarms.is_tied().then_some(&self.backend);
+        let saved = (self.agreement).save_dispute(self.quarantine.is_active(), tied);
         if let Err(error) = saved.await {
             tracing::warn!(%error, "cannot change the file dispute.json; trying again");
         }
