@@ -27,8 +27,7 @@ pub struct StateExport {
     pub damage: Vec<String>,
     /// The log is whole and in the state to its end: nothing that the member had is missing.
     pub is_whole: bool,
-    /// The member's state differed from another's, and no majority had said which is right.
-    pub was_disputed: bool,
+    was_disputed: bool,
 }
 
 impl StateExport {
@@ -55,6 +54,12 @@ impl StateExport {
             damage: report.damage,
             state,
         })
+    }
+
+    /// Whether the state differed from another member's, and no majority had said which is right.
+    #[doc(hidden)]
+    pub fn was_disputed(&self) -> bool {
+        self.was_disputed
     }
 
     /// Whether its cluster had other members, which may have later writes.

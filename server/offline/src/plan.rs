@@ -497,9 +497,13 @@ fn unreached(freshest: &Report, common_index: u64) -> String {
 fn quarantine(member_directory: &Path) -> Option<String> {
     match Quarantine::open(member_directory) {
         Ok(quarantine) => quarantine.divergence().map(|divergence| {
+            let fault = match divergence.is_unreadable {
+                true => "was unreadable in part",
+                false => "differed from that of the others",
+            };
             format!(
-                "in quarantine: its state differed from that of the others from entry {} on; its \
-                 log counts, and `quoinctl recover` uses its state only if it is given alone",
+                "in quarantine: its state {fault} from entry {} on; its log counts, and `quoinctl \
+                 recover` uses its state only if it is given alone",
                 divergence.differed_index
             )
         }),

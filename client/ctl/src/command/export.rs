@@ -106,7 +106,7 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         }
         crate::output::write(text.as_bytes())?;
         match state.is_whole {
-            true if state.was_disputed => Err(Failure::new(STATUS_ERROR, DISPUTED)),
+            true if state.was_disputed() => Err(Failure::new(STATUS_ERROR, DISPUTED)),
             true => Ok(()),
             // Not for stderr alone: a script would go on and remove the directory.
             false => Err(Failure::new(STATUS_ERROR, NOT_WHOLE)),

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{self as pb, MemberListRequest};
@@ -18,6 +18,8 @@ use crate::output::plain;
 const DIALS_MAX: usize = 32;
 /// Connections to what may be a load balancer. One member of three is missed once in 100.
 const BALANCER_DIALS: usize = 12;
+/// A quarantined member refuses every read, which the client would repeat until its timeout.
+const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) async fn survey(client: &Client) -> Survey {
     let first = survey_once(client).await;
@@ -255,7 +257,10 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
     }
     status?;
     if answer.has_leader() && !answer.is_learner() {
-        read(client, &answer.metrics).await?;
+        match answer.is_quarantined() {
+            true => read(&client.with_timeout(REFUSAL_WAIT), &answer.metrics).await?,
+            false => read(client, &answer.metrics).await?,
+        }
         answer.has_quorum = true;
     }
     Ok(())

@@ -185,6 +185,7 @@ impl Staging {
     }
 
     /// Sets a row that the digest of a new cluster does not cover.
+    #[doc(hidden)]
     pub fn put_meta(&mut self, key: &'static [u8], value: Bytes) {
         self.tables.table_mut(Table::Meta).insert(key.into(), value);
         self.rows.insert((Table::Meta, key.into()));
