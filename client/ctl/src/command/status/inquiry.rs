@@ -271,7 +271,7 @@ async fn read(client: &Client, metrics: &Metrics) -> Result<(), Error> {
     // A move holds or refuses reads of keys, also with a quorum.
     if !matches!(
         move_phase(metrics),
-        Some(MovePhase::Cutting | MovePhase::Fenced)
+        Some(MovePhase::Cutting | MovePhase::Fenced | MovePhase::Deposed)
     ) {
         match client
             .get("health")
