@@ -124,7 +124,7 @@ async fn a_watcher_goes_on_when_the_question_for_its_epoch_cannot_log_in() {
         ..Default::default()
     };
     let changed = other.user_change_password(request).await.unwrap();
-    // Whoever leads by now, the event must be of a later term.
+    // An election may have replaced the first leader, so the test hands over until the term rises.
     let (term, endpoints) = (changed.header.unwrap().raft_term, cluster.urls().join(","));
     while other.get("key").await.unwrap().header.unwrap().raft_term == term {
         let id = ids.next().unwrap().id;
