@@ -463,9 +463,10 @@ async fn a_cluster_that_is_recovered_from_a_dispute_distrusts_the_lost_ones_time
     cluster.terminate(absent).await.unwrap();
     corrupt_leader(&cluster).await;
     let data = [right, absent].map(|it| cluster.member(it).unwrap().data.clone());
-    let objector = cluster.process(right).unwrap();
-    let objection = objector.wait_output("states of members differ", wait::DEADLINE);
-    objection.await.unwrap();
+    let is_disputed = || data[0].join("member/dispute.json").exists();
+    wait::until_true("the dispute", wait::DEADLINE, is_disputed)
+        .await
+        .unwrap();
     cluster.kill_all().unwrap();
 
     let plan = plan(&[&data[0], &data[1]]).to_string();

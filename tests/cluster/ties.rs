@@ -301,6 +301,34 @@ async fn a_target_in_a_tie_forwards_no_write_and_names_the_alarm() {
 }
 
 #[tokio::test]
+async fn a_wrong_leader_whose_data_volume_hangs_stops_serving_and_hands_over() {
+    let flags = [CALM[0], "--state-digest-interval=200ms"];
+    let mut cluster = Cluster::prepare(Options::new(3).interposed().flags(flags)).unwrap();
+    for position in 0..3 {
+        let log = cluster.member(position).unwrap().data.with_extension("wal");
+        let flag = format!("--wal-dir={}", log.display());
+        cluster.set_flags(position, &[&flag]).unwrap();
+    }
+    start(&mut cluster, &[0, 1, 2]).await;
+    let wrong = cluster.wait_leader().await.unwrap();
+    let right = (wrong + 1) % 3;
+    let wrong_id = cluster.member_id(right, wrong).await.unwrap();
+    cluster.control(wrong).unwrap().hang_syncs(true).unwrap();
+    let port = cluster.member(wrong).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    put(&cluster, right, "key", "diverges").await;
+    wait_quarantined(&cluster, wrong).await;
+    let replaced = wait::until("another leader", wait::DEADLINE, async || {
+        let leader = cluster.status(right).await.unwrap().leader;
+        (![0, wrong_id].contains(&leader))
+            .then_some(())
+            .ok_or(leader)
+    });
+    replaced.await.unwrap();
+}
+
+#[tokio::test]
 async fn a_quarantined_learner_is_repaired() {
     let options = Options::new(1).flags(["--state-digest-interval=200ms"]);
     let mut cluster = Cluster::start(options).await.unwrap();

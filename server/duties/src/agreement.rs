@@ -11,7 +11,7 @@
 //! alarm. A quorum that agrees goes on. So does a member that cannot read what it has
 //! stored, as long as another one leads in its place.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig};
@@ -36,6 +36,9 @@ use super::hashing::{HashChecks, Hashing};
 /// at, should nothing ask for it earlier.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A hung disk must not keep a member from voting, or from taking itself out of service.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// Entries that may be missing for a member to count as having all.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
@@ -51,6 +54,7 @@ pub(super) fn run(replica: Replica, config: &ServerConfig) -> impl Future<Output
         })),
         compared: Mutex::new(Instant::now()),
         looked: Notify::new(),
+        writes: Arc::default(),
     };
     async move {
         let terms = duty.terms(Phases::All);
@@ -78,6 +82,8 @@ struct AgreementDuty {
     compared: Mutex<Instant>,
     /// Wakes the leader's part after each look that found peers to compare with.
     looked: Notify,
+    /// Each write that the disk has not finished holds a clone.
+    writes: Arc<()>,
 }
 
 impl std::ops::Deref for AgreementDuty {
@@ -238,7 +244,7 @@ impl AgreementDuty {
     async fn save_dispute(&self) {
         let tied = self.alarms.is_tied().then_some(&self.backend);
         let saved = (self.agreement).save_dispute(self.quarantine.is_active(), tied);
-        if let Err(error) = saved.await {
+        if let Ok(Err(error)) = tokio::time::timeout(DISK_WAIT_MAX, saved).await {
             tracing::warn!(%error, "cannot change the file dispute.json; trying again");
         }
     }
@@ -294,11 +300,10 @@ impl AgreementDuty {
                 self.say(vote, subject).await;
             }
             // The tie may be about stored data, which equal digests do not settle.
-            Finding::Confirmed { .. } if self.alarms.is_tied() => {}
+            Finding::Confirmed { .. } if self.alarms.is_tied() || self.is_writing() => {}
             Finding::Confirmed { index } => {
                 let agreement = self.agreement.clone();
-                let cleared = blocking::spawn(move || agreement.copy().confirm(index)).await;
-                if let Ok(Err(error)) = cleared {
+                if let Err(error) = self.write(move || agreement.copy().confirm(index)).await {
                     tracing::warn!(%error, "cannot remove the file COPIED; trying again");
                 }
             }
@@ -377,12 +382,12 @@ impl AgreementDuty {
     }
 
     async fn remember_damage(&self, is_damaged: bool) {
-        if self.quarantine.remembers_damage() == is_damaged {
+        if self.quarantine.remembers_damage() == is_damaged || self.is_writing() {
             return;
         }
         let quarantine = self.quarantine.clone();
-        let written = blocking::spawn(move || quarantine.remember_damage(is_damaged)).await;
-        if let Ok(Err(error)) = written {
+        let written = self.write(move || quarantine.remember_damage(is_damaged));
+        if let Err(error) = written.await {
             tracing::debug!(%error, "the record of damage has to be changed at the next look");
         }
     }
@@ -437,10 +442,30 @@ impl AgreementDuty {
 
     async fn write_down(&self, write: impl FnOnce(Quarantine) -> io::Result<()> + Send + 'static) {
         let quarantine = self.quarantine.clone();
-        let written = blocking::spawn(move || write(quarantine)).await;
-        if let Ok(Err(error)) = written {
+        if let Err(error) = self.write(move || write(quarantine)).await {
             tracing::error!(%error, "the quarantine could not be written down; do not restart");
         }
+    }
+
+    /// Waits for `work`, which goes on alone if the disk takes too long.
+    async fn write(
+        &self,
+        work: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let pending = Arc::clone(&self.writes);
+        let written = blocking::spawn(move || {
+            let _pending = pending;
+            work()
+        });
+        match tokio::time::timeout(DISK_WAIT_MAX, written).await {
+            Ok(joined) => joined.unwrap_or(Ok(())),
+            Err(_) => Err(io::Error::other("the disk has not answered yet")),
+        }
+    }
+
+    /// What each look repeats waits for this to end, or a hung disk would take all threads.
+    fn is_writing(&self) -> bool {
+        Arc::strong_count(&self.writes) > 1
     }
 
     /// One round of what a member in quarantine has to see to.
@@ -473,7 +498,7 @@ impl AgreementDuty {
         let Some(found) = self
             .quarantine
             .divergence()
-            .filter(|found| !found.is_located)
+            .filter(|found| !found.is_located && !self.is_writing())
         else {
             return;
         };

@@ -47,9 +47,11 @@ impl DisputeFile {
         dispute
     }
 
-    /// Whether [`Self::write`] would change the file.
+    /// Whether [`Self::write`] would change the file; false while an earlier one is under way.
     pub(super) fn differs_from(&self, dispute: Option<&Dispute>) -> bool {
-        (self.file.lock().as_ref()).is_some_and(|(_, written)| written.as_ref() != dispute)
+        let file = self.file.try_lock();
+        let file = file.as_ref().and_then(|file| file.as_ref());
+        file.is_some_and(|(_, written)| written.as_ref() != dispute)
     }
 
     /// Writes the file, or removes it for `None`. Blocks.

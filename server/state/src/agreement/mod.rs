@@ -66,8 +66,6 @@ const ENTRIES_BETWEEN_MAX: u64 = 1024;
 const _: () = assert!(ENTRIES_BETWEEN_MAX * 2 < RING_ENTRIES_MAX as u64);
 /// Pause between two questions to a leader that is still hashing.
 const ASK_PAUSE: Duration = Duration::from_millis(50);
-/// A slow disk must not delay the next review, which may take this member out of service.
-const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// One member reads all that it has stored from memory, another from a slow disk: its hash
 /// may come ten minutes later, and only then is it waited for as in other disputes.
 const HASH_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_secs(600));
@@ -165,7 +163,7 @@ impl Agreement {
     }
 
     /// Writes the open dispute down, or removes one that has ended. A quarantine ends any. If a
-    /// tie's alarm replaces it, `tied` has the state with that alarm.
+    /// tie's alarm replaces it, `tied` has the state with that alarm. Cancel safe.
     ///
     /// # Errors
     /// The file cannot be changed; the next call tries again.
@@ -181,10 +179,7 @@ impl Agreement {
         }
         if let Some(backend) = tied.filter(|_| dispute.is_none() && !is_quarantined) {
             // Else a crash could take back the alarm that has replaced the dispute.
-            match tokio::time::timeout(CHECKPOINT_WAIT_MAX, backend.checkpoint()).await {
-                Ok(written) => drop(written.map_err(io::Error::other)?),
-                Err(_) => return Ok(()),
-            }
+            backend.checkpoint().await.map_err(io::Error::other)?;
         }
         let inner = Arc::clone(&self.inner);
         let written = blocking::spawn(move || inner.dispute_file.write(dispute)).await;
