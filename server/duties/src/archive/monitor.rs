@@ -118,7 +118,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let limit = (archive.config.interval * UNCONFIRMED_MAX.0).max(UNCONFIRMED_MAX.1);
     let is_unconfirmed = (archive.unconfirmed_since.lock()).is_some_and(|at| at.elapsed() > limit);
     // No member restores such a timeline unattended, and it is the owner until the next has a base.
-    // A follower may have seen the end of a tie on a timeline that the leader has no cause to leave.
+    // A follower may have seen a tie end on a timeline that the leader has no cause to leave.
     let is_tied = member.alarms.is_tied();
     let is_distrusted = archive.has_seen_tie(&mark.timeline, is_tied)
         && (is_tied || member.term().is_some())
