@@ -65,7 +65,7 @@ pub(super) struct SimulatedMember {
     /// It has been told that it is no member any more.
     pub(super) is_removed: bool,
     /// The segment of its log from which a write has gone astray.
-    damaged: Option<PathBuf>,
+    pub(super) damaged: Option<PathBuf>,
     /// It has refused its damaged log, and stays down.
     pub(super) is_lost: bool,
     /// The highest index that its log has had durable.

@@ -16,6 +16,8 @@ const FOR_GOOD: u64 = u64::MAX / 2;
 pub(super) struct Survivor {
     id: u64,
     image: Image,
+    /// The segment of the image's log that lacks a misdirected write.
+    damaged: Option<std::path::PathBuf>,
     /// Of the move's mark in the image.
     session: u64,
 }
@@ -26,12 +28,18 @@ impl Pair {
         Some(Survivor {
             id: leader.id,
             image: leader.image(),
+            damaged: leader.damaged.clone(),
             session: self.mark(standby).session,
         })
     }
 
     pub(super) fn end_with_survivor(&mut self, standby: usize, survivor: Survivor) {
-        let Survivor { id, image, session } = survivor;
+        let Survivor {
+            id,
+            image,
+            damaged,
+            session,
+        } = survivor;
         self.ledger().survivor = Some(standby);
         self.has_own_clients = [false; 2];
         self.link.quality.lock().cut_until = u64::MAX;
@@ -44,7 +52,12 @@ impl Pair {
             return;
         };
         member.attach(image);
+        member.damaged = damaged;
         if let Err(error) = member.force() {
+            // The member is right to refuse a log with a hole.
+            if member.is_damaged() && error.to_string().contains("log is corrupt") {
+                return;
+            }
             return self.record.violated(|| format!("not forced: {error}"));
         }
         let state = move |pair: &Self| {
