@@ -153,7 +153,8 @@ impl Node {
             .await
             .map_err(|_| ProposeError::Stopped)?;
         let lost = || ProposeError::Unknown("the member stopped".into());
-        result.await.unwrap_or_else(|_| Err(lost()))
+        let result = answer(&inner.proposals, result).await;
+        result.unwrap_or_else(|| Err(lost()))
     }
 
     /// The position for `readers_count` linearizable reads that wait together. They may be served
@@ -168,9 +169,8 @@ impl Node {
             reply,
             readers_count,
         };
-        let sent = self.inner.reads.send(request).await;
-        sent.map_err(|_| ReadIndexError::Stopped)?;
-        index.await.map_err(|_| ReadIndexError::Stopped)
+        let index = ask(&self.inner.reads, request, index).await;
+        index.ok_or(ReadIndexError::Stopped)
     }
 
     /// Runs the [`LeaderHandler`] of the leader, here or remotely. Waits while
@@ -193,17 +193,13 @@ impl Node {
 
     async fn request(&self, member: Option<u64>, payload: Bytes) -> Result<Bytes, ForwardError> {
         let (reply, result) = oneshot::channel();
-        let sent = self
-            .inner
-            .commands
-            .send(Command::Request {
-                member,
-                payload,
-                reply,
-            })
-            .await;
-        sent.map_err(|_| ForwardError::Stopped)?;
-        result.await.unwrap_or(Err(ForwardError::Stopped))
+        let command = Command::Request {
+            member,
+            payload,
+            reply,
+        };
+        let result = ask(&self.inner.commands, command, result).await;
+        result.unwrap_or(Err(ForwardError::Stopped))
     }
 
     /// Changes the membership; only on the leader. Goes on when the caller
@@ -213,13 +209,9 @@ impl Node {
     /// See [`MembershipError`].
     pub async fn change_membership(&self, change: MembershipChange) -> Result<(), MembershipError> {
         let (reply, result) = oneshot::channel();
-        let sent = self
-            .inner
-            .commands
-            .send(Command::Membership { change, reply })
-            .await;
-        sent.map_err(|_| MembershipError::Stopped)?;
-        result.await.unwrap_or(Err(MembershipError::Stopped))
+        let command = Command::Membership { change, reply };
+        let result = ask(&self.inner.commands, command, result).await;
+        result.unwrap_or(Err(MembershipError::Stopped))
     }
 
     /// Moves leadership to `target`, or to the best voter.
@@ -237,12 +229,8 @@ impl Node {
             timeout,
             reply,
         };
-        self.inner
-            .commands
-            .send(command)
-            .await
-            .map_err(|_| TransferError::Stopped)?;
-        result.await.unwrap_or(Err(TransferError::Stopped))
+        let result = ask(&self.inner.commands, command, result).await;
+        result.unwrap_or(Err(TransferError::Stopped))
     }
 
     /// Whether this member stands for election from now on. One that does not
@@ -266,21 +254,16 @@ impl Node {
     /// See [`ReplaceError`].
     pub async fn replace_state(&self) -> Result<u64, ReplaceError> {
         let (reply, result) = oneshot::channel();
-        let sent = self.inner.commands.send(Command::Replace { reply }).await;
-        sent.map_err(|_| ReplaceError::Stopped)?;
-        result.await.unwrap_or(Err(ReplaceError::Stopped))
+        let command = Command::Replace { reply };
+        let result = ask(&self.inner.commands, command, result).await;
+        result.unwrap_or(Err(ReplaceError::Stopped))
     }
 
     /// Makes a round trip to the raft thread. False if this member has stopped, or leads a quorum
     /// that cannot send it requests.
     pub async fn takes_requests(&self) -> bool {
         let (reply, answer) = oneshot::channel();
-        self.inner
-            .commands
-            .send(Command::Ping { reply })
-            .await
-            .is_ok()
-            && answer.await == Ok(true)
+        ask(&self.inner.commands, Command::Ping { reply }, answer).await == Some(true)
     }
 
     /// Withdraws the last word of a raft thread that stands still, until it runs again.
@@ -455,6 +438,21 @@ impl fmt::Debug for Node {
     }
 }
 
+/// Sends `request` to the raft thread, and waits for its `reply`; `None` if the member stops.
+async fn ask<T, R>(queue: &mpsc::Sender<T>, request: T, reply: oneshot::Receiver<R>) -> Option<R> {
+    queue.send(request).await.ok()?;
+    answer(queue, reply).await
+}
+
+/// A request that enters `queue` just as the raft thread ends can stay there with `reply` open.
+async fn answer<T, R>(queue: &mpsc::Sender<T>, mut reply: oneshot::Receiver<R>) -> Option<R> {
+    tokio::select! {
+        biased;
+        answer = &mut reply => answer.ok(),
+        () = queue.closed() => reply.try_recv().ok(),
+    }
+}
+
 struct Inner {
     shared: Arc<Shared>,
     proposals: mpsc::Sender<Proposal>,
@@ -556,3 +554,18 @@ const READS_QUEUE_MAX: usize = 4096;
 const COMMANDS_QUEUE_MAX: usize = 1024;
 /// Wait for blocking work at the end of the thread.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reply_that_outlives_the_raft_thread_keeps_nobody_waiting() {
+        let (queue, _) = mpsc::channel::<()>(1);
+        let (_stranded, reply) = oneshot::channel::<u8>();
+        assert_eq!(
+            crate::tests::harness::within(answer(&queue, reply)).await,
+            None
+        );
+    }
+}

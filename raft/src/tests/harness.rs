@@ -252,10 +252,13 @@ impl Cluster {
 }
 
 /// Awaits with the limit of the suite.
-pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, future)
-        .await
-        .expect("did not happen in time")
+#[track_caller]
+pub(crate) fn within<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let result = tokio::time::timeout(LIMIT, future).await;
+        result.unwrap_or_else(|_| panic!("{caller}: did not happen in time"))
+    }
 }
 
 /// Polls a condition until it holds.
