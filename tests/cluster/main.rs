@@ -90,3 +90,4 @@ mod transfers;
 mod unattended;
 mod upgrade;
 mod wrong_data;
+mod wrong_marks;

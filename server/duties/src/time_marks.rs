@@ -1,4 +1,4 @@
-//! The leader marks the revision with its clock, each second in which the revision has moved.
+//! The leader marks the revision with its clock, each second in which there was a write.
 //!
 //! With an archive it also marks changes of leases and users. A later leader may have applied them
 //! late, and would otherwise archive them under that time.
@@ -22,17 +22,16 @@ pub(super) async fn run(replica: Replica) {
     tokio::join!(marking, correct(&replica));
 }
 
-/// Lowers the marks of a diverged leader. Every member does this, because the next leader may have
+/// Corrects the marks of a diverged leader. Every member does this, since the next leader may have
 /// restarted and forgotten them. A follower may be the wrong one itself, so it needs a witness.
 async fn correct(replica: &Replica) {
     let corrections = || {
-        let (agreement, alarms) = (&replica.agreement, &replica.alarms);
-        if agreement.is_disputed() || alarms.is_tied() || replica.quarantine.is_active() {
+        if replica.is_in_doubt() {
             return Vec::new();
         }
         let confirmed_index = match replica.node.membership().len() {
             1 => u64::MAX,
-            _ => agreement.tally().equal_index,
+            _ => replica.agreement.tally().equal_index,
         };
         replica.cluster.time_mark_corrections(confirmed_index)
     };
@@ -53,39 +52,42 @@ async fn propose(replica: &Replica, slots: impl IntoIterator<Item = MemberAttrib
 }
 
 async fn mark(replica: &Replica) -> TaskResult {
-    let last = || replica.cluster.timeline().last_position();
-    if last().is_some_and(|it| it.revision > replica.store.revision()) {
+    let (cluster, store) = (&replica.cluster, &replica.store);
+    let mut marked = cluster.timeline().last_position();
+    if marked.is_some_and(|it| it.revision > store.revision()) {
         // Apply publishes a mark before the revision of its batch.
         replica.gate.pass().await?;
-        let index = replica.node.status().applied_index;
-        (replica.cluster).review_time_marks(replica.store.revision(), index);
+        cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
+        marked = cluster.timeline().last_position();
     }
-    let mut marked = last();
+    // A write that changed nothing here counts too: if this leader is wrong, it did at the others.
+    let last_write = || cluster.write_index(store.revision());
+    let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
     loop {
-        if marked < Some(replica.store.newest_change())
-            && let Some(mark) = current(replica).await
+        if (marked < Some(store.newest_change()) || marked_write < last_write())
+            && let Some((mark, write)) = current(replica).await
         {
             // Without this mark, a jump during a pause in the writes would leave no trace.
             let before = marked.zip(clock.observe(mark.time));
-            let before = before.map(|(position, time)| TimeMark::new(position, time));
-            let slots = before
-                .into_iter()
-                .chain([mark])
-                .flat_map(TimeMark::attributes);
+            let before = before.map(|(at, time)| TimeMark::new(at, time).attributes(marked_write));
+            let slots = before.into_iter().flatten().chain(mark.attributes(write));
             if propose(replica, slots).await {
-                marked = Some(mark.position());
+                (marked, marked_write) = (Some(mark.position()), write);
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// Reads linearizably, because a deposed or replaying leader has an outdated revision.
-async fn current(replica: &Replica) -> Option<TimeMark> {
+/// A mark and its last write. Reads linearizably, because a deposed or replaying leader has an
+/// outdated revision.
+async fn current(replica: &Replica) -> Option<(TimeMark, Option<u64>)> {
     let started = unix_milliseconds();
     replica.gate.pass().await.ok()?;
     // In this order, so that a mark never has a revision from after its time.
-    let (position, time) = (replica.store.newest_change(), unix_milliseconds());
-    (time - started < READ_AGE_MAX).then_some(TimeMark::new(position, time))
+    let position = replica.store.newest_change();
+    let write = replica.cluster.write_index(position.revision);
+    let time = unix_milliseconds();
+    (time - started < READ_AGE_MAX).then_some((TimeMark::new(position, time), write))
 }

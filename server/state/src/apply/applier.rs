@@ -5,8 +5,8 @@ use futures_util::future::BoxFuture;
 use quoin_failpoint::{failpoint, planted};
 use quoin_proto::{
     etcdserverpb::{
-        AlarmMember, AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, TxnRequest,
-        alarm_request::AlarmAction, request_op,
+        AlarmMember, AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest,
+        alarm_request::AlarmAction,
     },
     quoinpb::{
         ClusterVersion, LeaseCheckpoints, LeaseExpiry, MemberAttributes, Quarantine, StateDigest,
@@ -19,7 +19,7 @@ use quoin_store::{backend::Table, mvcc::WriteTransaction};
 use super::{
     Parts, State, archive, authorize, epochs, foreign, kv, long, moving, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
-    txn,
+    txn, writes,
 };
 use crate::{
     agreement::Vote,
@@ -66,6 +66,8 @@ pub(super) struct EntryContext<'a> {
     begins_hash: bool,
     /// The entry has made revisions without events.
     has_skipped: bool,
+    /// A command of the entry could have changed keys.
+    has_write: bool,
 }
 
 impl EntryContext<'_> {
@@ -125,6 +127,7 @@ impl Applier {
                     self.entered_term = Some(term);
                 }
                 let reply = self.parts.registry.is_awaited(id);
+                let revision_before = tx.current();
                 let mut context = EntryContext {
                     tx: &mut tx,
                     index,
@@ -137,6 +140,7 @@ impl Applier {
                     tally: Tally::default(),
                     begins_hash: false,
                     has_skipped: false,
+                    has_write: false,
                 };
                 let mut stopwatch = Stopwatch::start(&self.slow, passage);
                 let mut replies = Vec::new();
@@ -153,6 +157,9 @@ impl Applier {
                     }
                 }
                 context.tally.add_to(&self.parts.metrics.mvcc);
+                if context.has_write || context.tx.current() != revision_before {
+                    self.state.cluster.note_write(index, context.tx.current());
+                }
                 begins_hash = context.begins_hash;
                 is_watched &= !context.has_skipped;
                 commits = context.commits;
@@ -212,6 +219,7 @@ impl Applier {
         let outcome = if let Some(command) = &envelope.auth {
             authorize::apply(&self.state, context, envelope.caller(), command)
         } else if let Some(request) = &envelope.revert {
+            context.has_write = true;
             revert::apply(&self.state, context, envelope.caller(), request)
         } else if let Some(command) = &envelope.archive {
             archive::apply(context.tx, self.parts.cluster_id, context.term, command)
@@ -234,8 +242,9 @@ impl Applier {
         envelope: &Envelope,
         request: &Request,
     ) -> Reply {
-        self.refuse_under_alarm(request)?;
         let state = &self.state;
+        writes::admit(state, request)?;
+        context.has_write |= writes::may_change_keys(request);
         state.authorize(envelope.caller(), envelope.is_internal, request)?;
         match request {
             Request::Put(put) => {
@@ -247,7 +256,7 @@ impl Applier {
             }
             Request::Txn(request) => {
                 let outcome = txn::apply(context, &state.lessor, request).map(Outcome::Keys);
-                if puts_something(request) {
+                if writes::puts_something(request) {
                     over_quota(context, outcome)
                 } else {
                     outcome
@@ -280,37 +289,6 @@ impl Applier {
                 Ok(Outcome::Done)
             }
         }
-    }
-
-    /// Source: etcd 3.7: NOSPACE refuses what adds data, CORRUPT whatever
-    /// changes it. So does a move, in the phases in which another cluster takes the writes.
-    fn refuse_under_alarm(&self, request: &Request) -> Result<(), ApplyError> {
-        let adds = match request {
-            Request::Put(_) | Request::LeaseGrant(_) => true,
-            Request::Txn(txn) => puts_something(txn),
-            _ => false,
-        };
-        let changes = adds
-            || matches!(
-                request,
-                Request::DeleteRange(_)
-                    | Request::Txn(_)
-                    | Request::Compaction(_)
-                    | Request::LeaseRevoke(_)
-                    | Request::LeaseExpiry(_)
-            );
-        if !self.state.moving.takes_writes()
-            && (changes || matches!(request, Request::LeaseCheckpoint(_)))
-        {
-            return Err(ApplyError::Moved);
-        }
-        if changes && self.state.alarms.corrupt() {
-            return Err(ApplyError::Corrupt);
-        }
-        if adds && self.state.alarms.no_space() {
-            return Err(ApplyError::NoSpace);
-        }
-        Ok(())
     }
 
     /// Whether clients must be told that the quota is used up. Decides what
@@ -526,16 +504,6 @@ fn over_quota(context: &EntryContext<'_>, outcome: Reply) -> Reply {
     } else {
         outcome
     }
-}
-
-/// Either branch contains a put, at any depth.
-fn puts_something(request: &TxnRequest) -> bool {
-    let mut all = request.success.iter().chain(&request.failure);
-    all.any(|operation| match &operation.request {
-        Some(request_op::Request::RequestPut(_)) => true,
-        Some(request_op::Request::RequestTxn(nested)) => puts_something(nested),
-        _ => false,
-    })
 }
 
 /// A frame that was committed but cannot be read stops the member.

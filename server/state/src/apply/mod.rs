@@ -26,6 +26,7 @@ mod staged;
 mod state;
 mod tally;
 mod txn;
+mod writes;
 
 pub use applier::Applier;
 pub use brief::{Brief, Key};

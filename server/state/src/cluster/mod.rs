@@ -33,6 +33,7 @@
 mod archive_mark;
 pub mod archive_note;
 mod features;
+mod mark_corrections;
 pub mod origin;
 mod reconfiguration;
 mod time_marks;
@@ -68,9 +69,7 @@ pub struct Cluster {
 struct State {
     /// Attributes by member id.
     attributes: BTreeMap<u64, MemberAttributes>,
-    /// By slot, the time marks that were ahead of this member's revision, lowered to that, and
-    /// the log index at which that was seen.
-    corrections: BTreeMap<u64, (MemberAttributes, u64)>,
+    corrections: mark_corrections::Corrections,
     /// Ids of members that were removed.
     removed: BTreeSet<u64>,
     /// "major.minor.patch", once a leader has decided it.

@@ -4,10 +4,6 @@
 //! travel like the announcements of `features` instead: as attributes under ids that no member
 //! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
 //! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
-//!
-//! A diverged leader can mark a revision that the others have not reached, which would date their
-//! later changes too early. They must store that mark like any other, so they keep a correction
-//! in memory, and propose it once another member has confirmed their state.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -20,7 +16,7 @@ use super::Cluster;
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
-const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
+pub(super) const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +51,13 @@ impl TimeMark {
         }
     }
 
-    /// The attributes that store this mark, one for each ring.
-    pub fn attributes(self) -> [MemberAttributes; RINGS.len()] {
+    /// The attributes that store this mark, one for each ring. By `write_index`, the last write
+    /// that it includes, every member can check the revision.
+    pub fn attributes(self, write_index: Option<u64>) -> [MemberAttributes; RINGS.len()] {
+        let indexes = match write_index {
+            Some(write_index) => vec![self.index, write_index],
+            None => Vec::from_iter((self.index > 0).then_some(self.index)),
+        };
         let mut next_ring = TIME_MARK_ID;
         RINGS.map(|(slot_length, slots_count)| {
             let member_id = next_ring + (self.time / slot_length).unsigned_abs() % slots_count;
@@ -65,12 +66,12 @@ impl TimeMark {
                 member_id,
                 name: format!("{}@{}", self.revision, self.time),
                 // Releases before 0.8.1 read only the name, and would drop a longer one.
-                client_urls: Vec::from_iter((self.index > 0).then(|| self.index.to_string())),
+                client_urls: indexes.iter().map(u64::to_string).collect(),
             }
         })
     }
 
-    fn parse(slot: &MemberAttributes) -> Option<Self> {
+    pub(super) fn parse(slot: &MemberAttributes) -> Option<Self> {
         let (revision, time) = slot.name.split_once('@')?;
         Some(Self {
             revision: revision.parse().ok()?,
@@ -84,58 +85,19 @@ impl TimeMark {
     }
 }
 
-/// What belongs in place of `slot`, if its mark is ahead of `revision`.
-fn lowered(slot: &MemberAttributes, revision: i64) -> Option<MemberAttributes> {
-    let mark = TimeMark::parse(slot).filter(|mark| mark.revision > revision)?;
-    let slots = TimeMark::new(Position::of_revision(revision), mark.time).attributes();
-    slots.into_iter().find(|it| it.member_id == slot.member_id)
+/// The write that the mark in `slot` names; releases before 0.12.17 name none.
+pub(super) fn write_index_of(slot: &MemberAttributes) -> Option<u64> {
+    slot.client_urls.get(1)?.parse().ok()
 }
 
 impl Cluster {
-    /// Notes what a member says of itself, or a time mark, as applied at `revision` and `index`.
-    pub(crate) fn publish_at(&self, attributes: MemberAttributes, revision: i64, index: u64) {
-        let (id, mut state) = (attributes.member_id, self.state.write());
-        if SLOTS.contains(&id) {
-            match lowered(&attributes, revision) {
-                Some(slot) => state.corrections.insert(id, (slot, index)),
-                None => state.corrections.remove(&id),
-            };
-        }
-        state.attributes.insert(id, attributes);
-    }
-
-    /// Finds again what a restart has forgotten: the marks that are still ahead of `revision`.
-    #[doc(hidden)]
-    pub fn review_time_marks(&self, revision: i64, index: u64) {
-        let state = &mut *self.state.write();
-        for (id, slot) in state.attributes.range(SLOTS) {
-            if let Some(slot) = lowered(slot, revision) {
-                state.corrections.entry(*id).or_insert((slot, index));
-            }
-        }
-    }
-
-    /// The attributes that lower the marks which were ahead of this member's revision. None unless
-    /// its state is known to be right at `confirmed_index`, which must follow the first of them.
-    #[doc(hidden)]
-    pub fn time_mark_corrections(&self, confirmed_index: u64) -> Vec<MemberAttributes> {
-        let state = self.state.read();
-        let all = || state.corrections.values();
-        match all().any(|(_, index)| *index <= confirmed_index) {
-            true => all().map(|(slot, _)| slot.clone()).collect(),
-            false => Vec::new(),
-        }
-    }
-
     /// The marks that this member has applied.
     pub fn timeline(&self) -> Timeline {
         let state = self.state.read();
         let slots = state.attributes.range(SLOTS);
         Timeline(
             slots
-                .filter_map(|(id, slot)| {
-                    TimeMark::parse(state.corrections.get(id).map_or(slot, |it| &it.0))
-                })
+                .filter_map(|(id, slot)| TimeMark::parse(state.corrections.of(*id).unwrap_or(slot)))
                 .collect(),
         )
     }
@@ -220,27 +182,10 @@ mod tests {
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
         let cluster = Cluster::default();
         for (revision, time) in marks {
-            let slots = TimeMark::new(Position::of_revision(revision), time).attributes();
+            let slots = TimeMark::new(Position::of_revision(revision), time).attributes(None);
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
-    }
-
-    #[test]
-    fn a_mark_ahead_of_the_revision_is_lowered_and_corrected_by_a_confirmed_member() {
-        let cluster = Cluster::default();
-        let apply = |slot| cluster.publish_at(slot, 5, 70);
-        let mark = TimeMark::new(Position::of_revision(6), 2000);
-        mark.attributes().into_iter().for_each(apply);
-        let dated = || cluster.timeline().at(9000).unwrap().unwrap().revision;
-        let count = |confirmed_index| cluster.time_mark_corrections(confirmed_index).len();
-        assert_eq!((dated(), count(69), count(70)), (5, 0, 3));
-        cluster.state.write().corrections.clear();
-        cluster.review_time_marks(5, 80);
-        assert_eq!((dated(), count(79), count(80)), (5, 0, 3));
-        let corrections = cluster.time_mark_corrections(80);
-        corrections.into_iter().for_each(apply);
-        assert_eq!((dated(), count(u64::MAX)), (5, 0));
     }
 
     #[test]

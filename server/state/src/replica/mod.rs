@@ -4,7 +4,7 @@ mod calls;
 mod survivor;
 mod terms;
 
-use std::ops::Deref;
+use std::{ops::Deref, time::Duration};
 
 use quoin_base::{budget::Client, task_set::TaskSet};
 use quoin_proto::{etcdserverpb::Member, quoinapipb::MovePhase};
@@ -18,6 +18,9 @@ use crate::proposal::{Applied, Envelope, LeaderView, ProposalError, Proposer, Re
 pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
 pub use survivor::SurvivorNote;
 pub use terms::{Phases, TaskResult, Terms};
+
+/// Members before 0.12.16 answer a question only if their digest differs.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The parts of a running member. Cheap to clone, and dereferences to its [`State`].
 #[derive(Clone, Debug)]
@@ -62,6 +65,30 @@ impl Replica {
         let command = Envelope::vote(vote, subject);
         let (reply, _times) = self.proposer.submit(Client::INTERNAL, command).await?;
         Ok(reply.map(drop)?)
+    }
+
+    /// Whether this member's state is wrong, or may be: a difference is open or ended in a tie.
+    pub fn is_in_doubt(&self) -> bool {
+        self.agreement.is_disputed() || self.alarms.is_tied() || self.quarantine.is_active()
+    }
+
+    /// Asks the other members whether they object to this member's state. A leader does so before
+    /// it commits a verdict that rests on that state and would outlast a repair.
+    pub async fn is_undisputed(&self) -> bool {
+        if self.node.membership().len() <= 1 {
+            return true;
+        }
+        if let Some(own) = self.agreement.own(self.member_id) {
+            for vote in [own, own.as_question()] {
+                if self.vote(vote, Subject::Digest).await.is_err() {
+                    return false;
+                }
+            }
+            let is_equal = || self.agreement.tally().equal_index >= own.index;
+            let answered = self.applied.wait_until(|| is_equal() || self.is_in_doubt());
+            let _ = tokio::time::timeout(ANSWER_WAIT_MAX, answered).await;
+        }
+        !self.is_in_doubt()
     }
 
     /// The term in which this member leads.

@@ -1,0 +1,101 @@
+//! The time marks of a leader whose revision is not that of the others.
+
+use quoin_client::{Client, Config};
+use quoin_proto::quoinapipb::RevisionAtRequest;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{http, wait};
+
+use crate::archive_cli::clock::now;
+use crate::client_tls::{command, succeed};
+use crate::digest::{repair, wait_alarms, wait_quarantined};
+use crate::managed::start;
+use crate::recovery_recorded::recording;
+use crate::support::{CALM, put};
+use crate::wrong_data::copy;
+
+/// Waits until the member at `position` has a fitting revision for a time, and returns that time.
+async fn marked(
+    cluster: &Cluster,
+    position: usize,
+    time: impl Fn() -> i64,
+    fits: impl Fn(i64) -> bool,
+) -> i64 {
+    let client = Client::new(Config::new([cluster.url(position)])).unwrap();
+    let found = wait::until("the mark", wait::DEADLINE, async || {
+        let time = time();
+        let found = client.revision_at(RevisionAtRequest { time }).await;
+        let revision = found.map_err(|it| it.to_string())?.revision;
+        fits(revision).then_some(time).ok_or(revision.to_string())
+    });
+    found.await.unwrap()
+}
+
+/// The members at `ahead` places after the leader skip a revision, so the leader is outvoted.
+async fn marks_are_corrected(ahead: &[usize]) {
+    let options = Options::new(3).flags([CALM[0], "--state-digest-interval=1h"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let wrong = cluster.wait_leader().await.unwrap();
+    let (right, restarted) = ((wrong + 1) % 3, (wrong + 2) % 3);
+    let wrong_id = cluster.member_id(right, wrong).await.unwrap();
+    let first = put(&cluster, restarted, "key", "first").await;
+    marked(&cluster, right, || now() - 10, |it| it == first).await;
+    for place in ahead {
+        let port = cluster.member((wrong + place) % 3).unwrap().client_port;
+        let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+        http::send(port, "PUT", plant, "1*on").await.unwrap();
+    }
+    let before = put(&cluster, right, "key", "before").await;
+    let is_wrong = |revision| revision != first && revision != before;
+    let time = marked(&cluster, wrong, || now() - 10, is_wrong).await;
+    // A start compares the states.
+    cluster.terminate(restarted).await.unwrap();
+    cluster.start_member(restarted).unwrap();
+    wait_quarantined(&cluster, wrong).await;
+    wait_alarms(&cluster, right, &[wrong_id]).await;
+    repair(&cluster, wrong_id).unwrap();
+    put(&cluster, right, "key", "after").await;
+    for position in 0..3 {
+        marked(&cluster, position, || time, |it| it == before).await;
+    }
+}
+
+#[tokio::test]
+async fn a_mark_that_is_too_high_does_not_date_a_later_write() {
+    marks_are_corrected(&[0]).await;
+}
+
+#[tokio::test]
+async fn a_mark_that_is_too_low_does_not_hide_an_earlier_write() {
+    marks_are_corrected(&[1, 2]).await;
+}
+
+#[tokio::test]
+async fn a_write_that_changes_nothing_at_the_leader_is_marked() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let revision = put(&cluster, 0, "key", "value").await;
+    let before = marked(&cluster, 0, || now() - 10, |it| it == revision).await;
+    succeed(&mut command(&format!(
+        "--endpoints={} del none",
+        cluster.url(0)
+    )));
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    let later = wait::until("a later mark", wait::DEADLINE, async || {
+        let found = client.revision_at(RevisionAtRequest { time: now() - 10 });
+        let time = found.await.map_err(|it| it.to_string())?.marked_time;
+        (time > before).then_some(()).ok_or(time.to_string())
+    });
+    later.await.unwrap();
+}
+
+/// A single member got a put, two seconds later another, and was stopped.
+#[tokio::test]
+async fn recorded_marks_that_name_their_writes_date_them() {
+    const BETWEEN: i64 = 1_799_070_193_593;
+    let options = Options::new(1).flags(["--force-new-cluster"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    copy(recording("v12-marks").path(), &data);
+    start(&mut cluster, &[0]).await;
+    marked(&cluster, 0, || BETWEEN, |it| it == 2).await;
+    marked(&cluster, 0, || BETWEEN + 2000, |it| it == 3).await;
+}
