@@ -242,9 +242,21 @@ impl AgreementDuty {
     }
 
     async fn save_dispute(&self) {
-        let tied = self.alarms.is_tied().then_some(&self.backend);
-        let saved = (self.agreement).save_dispute(self.quarantine.is_active(), tied);
-        if let Ok(Err(error)) = tokio::time::timeout(DISK_WAIT_MAX, saved).await {
+        if self.is_writing() {
+            return;
+        }
+        let is_quarantined = self.quarantine.is_active();
+        let Some(dispute) = self.agreement.unsaved_dispute(is_quarantined) else {
+            return;
+        };
+        if dispute.has_ended() && self.alarms.is_tied() && !is_quarantined {
+            // Else a crash could take back the alarm that has replaced the dispute.
+            let saved = tokio::time::timeout(DISK_WAIT_MAX, self.backend.checkpoint()).await;
+            if !matches!(saved, Ok(Ok(_))) {
+                return;
+            }
+        }
+        if let Err(error) = self.write(move || dispute.save()).await {
             tracing::warn!(%error, "cannot change the file dispute.json; trying again");
         }
     }

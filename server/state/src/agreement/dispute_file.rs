@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quoin_base::atomic_file;
@@ -28,10 +29,19 @@ pub(super) struct Dispute {
 }
 
 /// The file of one member. One task writes it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct DisputeFile {
     /// Its path and content; `None` where no member runs on a real disk.
-    file: Mutex<Option<(PathBuf, Option<Dispute>)>>,
+    file: Arc<Mutex<Option<Written>>>,
+}
+
+type Written = (PathBuf, Option<Dispute>);
+
+/// A change that the file lacks.
+#[derive(Debug)]
+pub struct UnsavedDispute {
+    file: DisputeFile,
+    dispute: Option<Dispute>,
 }
 
 impl DisputeFile {
@@ -47,21 +57,33 @@ impl DisputeFile {
         dispute
     }
 
-    /// Whether [`Self::write`] would change the file; false while an earlier one is under way.
-    pub(super) fn differs_from(&self, dispute: Option<&Dispute>) -> bool {
-        let file = self.file.try_lock();
-        let file = file.as_ref().and_then(|file| file.as_ref());
-        file.is_some_and(|(_, written)| written.as_ref() != dispute)
+    /// The change that makes `dispute` the content, unless it is.
+    pub(super) fn unsaved(&self, dispute: Option<Dispute>) -> Option<UnsavedDispute> {
+        let differs = (self.file.lock().as_ref()).is_some_and(|(_, written)| *written != dispute);
+        differs.then(|| UnsavedDispute {
+            file: self.clone(),
+            dispute,
+        })
+    }
+}
+
+impl UnsavedDispute {
+    /// Whether the dispute is over, so that saving removes the file.
+    pub fn has_ended(&self) -> bool {
+        self.dispute.is_none()
     }
 
-    /// Writes the file, or removes it for `None`. Blocks.
-    pub(super) fn write(&self, dispute: Option<Dispute>) -> io::Result<()> {
-        if let Some((path, written)) = &mut *self.file.lock() {
-            match &dispute {
+    /// Writes or removes the file. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be changed.
+    pub fn save(self) -> io::Result<()> {
+        if let Some((path, written)) = &mut *self.file.file.lock() {
+            match &self.dispute {
                 Some(dispute) => atomic_file::write(path, &serde_json::to_vec(dispute)?)?,
                 None => atomic_file::remove(path)?,
             }
-            *written = dispute;
+            *written = self.dispute;
         }
         Ok(())
     }

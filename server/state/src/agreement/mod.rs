@@ -31,15 +31,13 @@ mod quarantine;
 mod ring;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quoin_base::blocking;
 use quoin_proto::quoinpb::{StateDigest, StateHash, command::Request};
-use quoin_store::backend::{Backend, Digest};
+use quoin_store::backend::Digest;
 use quoin_store::mvcc::ReadTransaction;
 use tokio::sync::{Notify, watch};
 
@@ -52,7 +50,7 @@ use self::{
 
 pub use ballots::{Finding, Vote};
 pub use copy_mark::CopyMark;
-pub use dispute_file::has_dispute_in;
+pub use dispute_file::{UnsavedDispute, has_dispute_in};
 pub(crate) use hashes::PinnedView;
 pub use hashes::value_of;
 pub use quarantine::QuarantineError;
@@ -162,28 +160,11 @@ impl Agreement {
         }
     }
 
-    /// Writes the open dispute down, or removes one that has ended. A quarantine ends any. If a
-    /// tie's alarm replaces it, `tied` has the state with that alarm. Cancel safe.
-    ///
-    /// # Errors
-    /// The file cannot be changed; the next call tries again.
-    pub async fn save_dispute(
-        &self,
-        is_quarantined: bool,
-        tied: Option<&Backend>,
-    ) -> io::Result<()> {
+    /// What the member's directory lacks: the open dispute, or its end. A quarantine ends any.
+    /// Blocks while an earlier change is written.
+    pub fn unsaved_dispute(&self, is_quarantined: bool) -> Option<UnsavedDispute> {
         let dispute = self.inner.state.lock().ballots.own_dispute();
-        let dispute = dispute.filter(|_| !is_quarantined);
-        if !self.inner.dispute_file.differs_from(dispute.as_ref()) {
-            return Ok(());
-        }
-        if let Some(backend) = tied.filter(|_| dispute.is_none() && !is_quarantined) {
-            // Else a crash could take back the alarm that has replaced the dispute.
-            backend.checkpoint().await.map_err(io::Error::other)?;
-        }
-        let inner = Arc::clone(&self.inner);
-        let written = blocking::spawn(move || inner.dispute_file.write(dispute)).await;
-        written.map_err(|_| io::Error::other("the member stops"))?
+        (self.inner.dispute_file).unsaved(dispute.filter(|_| !is_quarantined))
     }
 
     /// The state has this digest after the entry at `index`.
