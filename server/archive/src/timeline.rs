@@ -106,11 +106,14 @@ impl Timeline {
         document::write_json(self.storage(), &name, &head.encode(&self.id))
     }
 
-    /// Records that a member which wrote to this timeline was found corrupt.
+    /// Records that a member which wrote to this timeline was found corrupt, unless that is known.
     ///
     /// # Errors
     /// The storage failed.
     pub fn distrust(&self) -> Result<(), Error> {
+        if self.is_distrusted()? {
+            return Ok(());
+        }
         let name = format!("{}/{DISTRUSTED}", self.id);
         let written = self
             .storage

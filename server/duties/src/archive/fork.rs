@@ -122,7 +122,7 @@ async fn begin(worker: &Worker, old: &str, beginning: Beginning) -> Result<Timel
 fn distrust_inherited(worker: &Worker) -> Result<(), Error> {
     if let Some(id) = ArchiveMark::last_distrusted(&worker.member.backend.read()) {
         let timeline = Timeline::new(Arc::clone(&worker.archive.target.storage), &id);
-        if !timeline.is_distrusted()? && !timeline.bases()?.is_empty() {
+        if !timeline.bases()?.is_empty() {
             timeline.distrust()?;
         }
     }

@@ -141,11 +141,7 @@ impl Rounds<'_> {
             return Ok(());
         }
         let timeline = Timeline::new(Arc::clone(&archive.target.storage), &id);
-        let distrust = move |_| match timeline.is_distrusted()? {
-            true => Ok(()),
-            false => Ok(timeline.distrust()?),
-        };
-        self.worker.run(distrust).await?;
+        self.worker.run(move |_| Ok(timeline.distrust()?)).await?;
         if !is_tied {
             self.next_survey = Instant::now();
         }
