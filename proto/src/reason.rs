@@ -85,6 +85,10 @@ pub const FELL_BACK: &str = "fell back";
 /// The words in a finding that show that the leader knows of a request for reverse replication.
 pub const UNFENCED: &str = "reverse replication leaves etcd without a fence";
 
+/// The words in a move's next step that say that `way_back_until` no longer holds.
+#[doc(hidden)]
+pub const NO_TIME_LIMIT: &str = "the way back has no time limit";
+
 #[cfg(test)]
 mod tests {
     use super::*;

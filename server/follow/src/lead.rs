@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, SourceKind};
-use quoin_state::{agreement::Subject, moving::MoveStep, replica::Phases};
+use quoin_state::{moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -16,9 +16,6 @@ use crate::{inbound, notes::Note, release, session::Session, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-
-/// Members before 0.12.16 answer only if their digest differs.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A promotion's own bump covers a smaller lead of the source many times over.
 const BUMP_MIN: i64 = 100_000_000;
@@ -158,31 +155,12 @@ async fn run_session(
         failed = running => failed,
         () = session.ended.cancelled() => return Ok(()),
     };
-    if matches!(error, Error::Diverged(_)) && is_undisputed(local).await {
+    // A leader whose own state is the wrong one would blame the source.
+    if matches!(error, Error::Diverged(_)) && local.is_undisputed().await {
         tracing::error!(%error, "this cluster stops following; see `quoinctl move status`");
         session.commit(MoveStep::Halt(error.to_string())).await?;
     }
     Err(error)
-}
-
-/// Whether no other member objects to this leader's state. If that is the wrong one, a halt would
-/// blame the source, and outlast the repair.
-async fn is_undisputed(local: &Local) -> bool {
-    if local.node.membership().len() <= 1 {
-        return true;
-    }
-    let is_disputed =
-        || local.agreement.is_disputed() || local.alarms.is_tied() || local.quarantine.is_active();
-    if let Some(own) = local.agreement.own(local.member_id) {
-        for vote in [own, own.as_question()] {
-            if local.vote(vote, Subject::Digest).await.is_err() {
-                return false;
-            }
-        }
-        let is_answered = || local.agreement.tally().equal_index >= own.index || is_disputed();
-        let _ = timeout(ANSWER_WAIT_MAX, local.applied.wait_until(is_answered)).await;
-    }
-    !is_disputed()
 }
 
 fn duty(local: &Local) -> Duty {

@@ -1,6 +1,7 @@
 //! Describes the move to an operator: where it stands, what is wrong, and what comes next.
 
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
+use quoin_proto::reason::NO_TIME_LIMIT;
 use quoin_state::moving::MoveMark;
 
 use crate::inbound::{old_copy, room};
@@ -126,8 +127,8 @@ fn next_with_way_back(local: &Local, figures: &Figures) -> String {
     let time = figures.rollback_time.as_ref();
     let time = time.map(|time| format!(", in {time} at the present rate of writes"));
     let limit = match Note::RollbackBegun.is_set(local) {
-        true => "a rollback has begun, so the way back has no time limit; ",
-        false => "",
+        true => format!("a rollback has begun, so {NO_TIME_LIMIT}; "),
+        false => String::new(),
     };
     let fence = match Note::ReverseReplication.is_set(local) {
         true => "etcd has no fence meanwhile; ",

@@ -265,6 +265,10 @@ async fn reverse_replication_ends_on_time_after_a_refused_rollback() {
     let _client = Watch::open(&etcd, 0, key("k")).await;
     let refused = ctl(&quoin, "move back --yes").unwrap_err();
     assert!(refused.contains("no time limit"), "{refused}");
+    assert!(
+        refused.contains("until: `quoinctl move finish`"),
+        "{refused}"
+    );
     let fenced = moving::wait_status(&quoin, "the end", |it| !it.next.contains("no fence"));
     assert_ne!(fenced.await.unwrap().way_back_until, 0);
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");

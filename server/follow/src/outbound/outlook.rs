@@ -200,7 +200,11 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
             // The replay has passed the survey.
             Err(_) if session.mark().mirrored_revision > *surveyed => break,
             Err(error @ (Error::Compacted(_) | Error::TooLarge(_))) => {
-                return close(session, &error.to_string()).await;
+                // A leader whose own state is wrong may lack a revision that the others have.
+                return match session.is_undisputed().await {
+                    true => close(session, &error.to_string()).await,
+                    false => Ok(()),
+                };
             }
             read => read?,
         };

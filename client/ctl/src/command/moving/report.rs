@@ -5,6 +5,7 @@ use quoin_client::proto::quoinapipb::move_request::Verb;
 use quoin_client::proto::quoinapipb::{
     Finding, MovePhase, MoveResponse, MoveStatusResponse, SourceKind,
 };
+use quoin_client::proto::reason::NO_TIME_LIMIT;
 use serde_json::{Value, json};
 
 use super::status::LAG_MILLIS_MAX;
@@ -134,6 +135,10 @@ fn status_text(status: &MoveStatusResponse) -> String {
         0 => String::new(),
         _ => text(number),
     };
+    let way_back = match status.next.contains(NO_TIME_LIMIT) {
+        true => "`quoinctl move finish`".to_owned(),
+        false => nonzero(status.way_back_until, time_text),
+    };
     let lag_label = if status.way_back_until == 0 {
         "Lag"
     } else {
@@ -148,7 +153,7 @@ fn status_text(status: &MoveStatusResponse) -> String {
             "Last cut at revision",
             &nonzero(status.cut_revision, |it| it.to_string()),
         ),
-        line("Way back until", &nonzero(status.way_back_until, time_text)),
+        line("Way back until", &way_back),
         line(
             "Stray revisions",
             &nonzero(status.stray_revisions, |it| it.to_string()),
