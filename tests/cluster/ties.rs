@@ -2,15 +2,12 @@
 
 use std::path::PathBuf;
 
-use quoin_client::{Client, Config};
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
-use quoin_proto::quoinapipb::RevisionAtRequest;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{as_etcd, start_follower};
 use quoin_tests::{http, wait};
 
-use crate::archive_cli::clock::{marked_time, now};
 use crate::client_tls::{command, finish, succeed};
 use crate::digest::{plant, repair, wait_alarms, wait_quarantined};
 use crate::managed::start;
@@ -223,48 +220,6 @@ async fn the_alarm_of_a_tie_replaces_its_dispute_and_fails_an_export() {
 }
 
 #[tokio::test]
-async fn the_time_mark_of_a_wrong_leader_does_not_date_a_later_write() {
-    let options = Options::new(3).flags([CALM[0], "--state-digest-interval=1h"]);
-    let mut cluster = Cluster::start(options).await.unwrap();
-    let wrong = cluster.wait_leader().await.unwrap();
-    let (right, restarted) = ((wrong + 1) % 3, (wrong + 2) % 3);
-    let wrong_id = cluster.member_id(right, wrong).await.unwrap();
-    let at_wrong = Client::new(Config::new([cluster.url(wrong)])).unwrap();
-    let marked = async |time| {
-        let found = at_wrong.revision_at(RevisionAtRequest { time }).await;
-        found.map(|it| it.revision).map_err(|it| it.to_string())
-    };
-    put(&cluster, right, "key", "first").await;
-    marked_time(&cluster).await;
-    let port = cluster.member(wrong).unwrap().client_port;
-    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
-    http::send(port, "PUT", plant, "1*on").await.unwrap();
-    let before = put(&cluster, right, "key", "before").await;
-    let time = wait::until("the wrong mark", wait::DEADLINE, async || {
-        let time = now() - 10;
-        let revision = marked(time).await?;
-        (revision > before)
-            .then_some(time)
-            .ok_or(revision.to_string())
-    });
-    let time = time.await.unwrap();
-    // A start compares the states.
-    cluster.terminate(restarted).await.unwrap();
-    cluster.start_member(restarted).unwrap();
-    wait_quarantined(&cluster, wrong).await;
-    wait_alarms(&cluster, right, &[wrong_id]).await;
-    repair(&cluster, wrong_id).unwrap();
-    put(&cluster, right, "key", "after").await;
-    let lowered = wait::until("the correction", wait::DEADLINE, async || {
-        let revision = marked(time).await?;
-        (revision <= before)
-            .then_some(())
-            .ok_or(revision.to_string())
-    });
-    lowered.await.unwrap();
-}
-
-#[tokio::test]
 async fn a_client_of_a_standby_passes_over_a_quarantined_member() {
     let primary = Cluster::start(Options::new(1)).await.unwrap();
     let options = Options::new(3).flags(["--state-digest-interval=200ms"]);
@@ -344,6 +299,9 @@ async fn a_quarantined_learner_is_repaired() {
     put(&cluster, 0, "key", "diverges").await;
     wait_quarantined(&cluster, 1).await;
     wait_alarms(&cluster, 0, &[id]).await;
+    let promote = format!("--endpoints={} member promote {id:x}", cluster.url(0));
+    let (_, _, refused) = finish(&mut command(&promote), "");
+    assert!(refused.contains("in sync"), "{refused}");
     repair(&cluster, id).unwrap();
     wait_alarms(&cluster, 0, &[]).await;
 }

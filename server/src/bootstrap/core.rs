@@ -158,6 +158,7 @@ impl Plan {
         let reconfigurer = Reconfigurer::new(
             node.clone(),
             stores.cluster.clone(),
+            stores.alarms.clone(),
             Rules {
                 is_strict: config.strict_reconfig_check,
                 learners_count_max: config.max_learners_count,

@@ -12,6 +12,7 @@ use std::{
 
 use quoin_proto::etcdserverpb::Member;
 use quoin_raft::{MembershipChange, MembershipError, Node, transport::Transport};
+use quoin_state::alarm::Alarms;
 use quoin_state::cluster::{
     Candidate, Cluster, Reconfiguration, ReconfigurationError, Rules, View,
 };
@@ -28,6 +29,7 @@ use super::reconfigure_call::{ReconfigureCall, Reconfigured};
 pub(crate) struct Reconfigurer {
     node: Node,
     cluster: Cluster,
+    alarms: Alarms,
     rules: Rules,
     /// A member that is silent for longer is not active.
     silence_max: Duration,
@@ -49,6 +51,7 @@ impl Reconfigurer {
     pub(crate) fn new(
         node: Node,
         cluster: Cluster,
+        alarms: Alarms,
         rules: Rules,
         election_timeout: Duration,
         transport: Option<Weak<dyn Transport>>,
@@ -56,6 +59,7 @@ impl Reconfigurer {
         Self {
             node,
             cluster,
+            alarms,
             rules,
             silence_max: election_timeout,
             turn: Arc::default(),
@@ -162,6 +166,10 @@ impl Reconfigurer {
         match change {
             Reconfiguration::Add { id, .. } if self.cluster.is_removed(*id) => {
                 Err(ReconfigurationError::NotFound)
+            }
+            // It would raise the quorum, and can neither serve nor lead until it is repaired.
+            Reconfiguration::Promote(id) if self.alarms.quarantined_since(*id).is_some() => {
+                Err(ReconfigurationError::LearnerNotReady)
             }
             _ => Ok(()),
         }
