@@ -105,6 +105,7 @@ pub(crate) enum Concern {
     Clients,
     Space,
     LargeRevision,
+    Gap,
     Refusal,
     EtcdQuota,
     Pace,

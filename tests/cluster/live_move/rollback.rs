@@ -7,10 +7,10 @@ use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAct
 use quoin_proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, RequestOp, TxnRequest, request_op::Request,
 };
-use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_proto::quoinapipb::{MoveStatusResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
-use quoin_tests::wait;
+use quoin_tests::{http, wait};
 
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
@@ -325,4 +325,18 @@ async fn the_status_counts_the_bytes_for_which_etcd_has_no_room() {
     fill(&quoin, "large", 40).await;
     // 4,000,000 bytes of values, and less than 10,000 of keys and framing.
     problem(&quoin, "etcd may have no room for the 400").await;
+}
+
+#[tokio::test]
+async fn a_gap_in_the_leaders_history_is_reported_and_leaves_the_window_open() {
+    let (_etcd, quoin) = cut(&[]).await;
+    let port = quoin.member(0).unwrap().client_port;
+    let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+    http::send(port, "PUT", plant, "1*on").await.unwrap();
+    for value in ["skips a revision", "follows"] {
+        put(&quoin, 0, "key", value).await;
+    }
+    let is_reported = |it: &MoveStatusResponse| it.problem.contains("lacks a change");
+    let status = moving::wait_status(&quoin, "the gap", is_reported).await;
+    assert_ne!(status.unwrap().way_back_until, 0);
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, time::Duration};
 
 use quoin_base::{blocking, key_range::KeyRange};
+use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use tokio::time::{Instant, sleep};
 
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes, time_upload};
@@ -138,6 +139,7 @@ pub(super) async fn run(session: &Session) -> Infallible {
         Concern::Pace,
         Concern::SlowLink,
         Concern::LargeRevision,
+        Concern::Gap,
         Concern::Refusal,
         Concern::EtcdQuota,
         Concern::Space,
@@ -199,12 +201,11 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         let revisions = match backlog::read(&session.store, *surveyed, newest).await {
             // The replay has passed the survey.
             Err(_) if session.mark().mirrored_revision > *surveyed => break,
+            Err(Error::Compacted(_)) if *surveyed >= session.store.read().rollback_floor()? => {
+                return report_gap(session, *surveyed).await;
+            }
             Err(error @ (Error::Compacted(_) | Error::TooLarge(_))) => {
-                // A leader whose own state is wrong may lack a revision that the others have.
-                return match session.is_undisputed().await {
-                    true => close(session, &error.to_string()).await,
-                    false => Ok(()),
-                };
+                return close(session, &error.to_string()).await;
             }
             read => read?,
         };
@@ -235,6 +236,22 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         )
     });
     session.set_concern(Concern::LargeRevision, problem);
+    session.set_concern(Concern::Gap, None);
+    Ok(())
+}
+
+/// No compaction explains a gap in the held history, so the other members may have all of it. The
+/// window stays open, and a comparison of the hashes takes a damaged leader out of service.
+async fn report_gap(session: &Session, after: i64) -> Result<()> {
+    if !(session.figures.borrow().concerns).contains_key(&Concern::Gap) {
+        let begin = Request::StateHashBegin(StateHashBegin {});
+        session.proposer.propose(begin).await?;
+    }
+    let problem = format!(
+        "the leader lacks a change after revision {after}, so it cannot return to etcd; run \
+         `quoinctl move-leader`, and if no member has it, `quoinctl export --to-etcd` remains"
+    );
+    session.set_concern(Concern::Gap, Some(problem));
     Ok(())
 }
 
