@@ -1,7 +1,7 @@
-//! The time marks of a leader whose revision is not that of the others.
+//! The time marks of a leader whose revision or clock is wrong.
 
 use quoin_client::{Client, Config};
-use quoin_proto::quoinapipb::RevisionAtRequest;
+use quoin_proto::quoinapipb::{HistoryRequest, RevisionAtRequest};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 
@@ -10,7 +10,7 @@ use crate::client_tls::{command, succeed};
 use crate::digest::{repair, wait_alarms, wait_quarantined};
 use crate::managed::start;
 use crate::recovery_recorded::recording;
-use crate::support::{CALM, put};
+use crate::support::{CALM, put, revision};
 use crate::wrong_data::copy;
 
 /// Waits until the member at `position` has a fitting revision for a time, and returns that time.
@@ -37,8 +37,9 @@ async fn marks_are_corrected(ahead: &[usize]) {
     let wrong = cluster.wait_leader().await.unwrap();
     let (right, restarted) = ((wrong + 1) % 3, (wrong + 2) % 3);
     let wrong_id = cluster.member_id(right, wrong).await.unwrap();
+    // Each member compares the states once after its start, which this outwaits.
     let first = put(&cluster, restarted, "key", "first").await;
-    marked(&cluster, right, || now() - 10, |it| it == first).await;
+    marked(&cluster, right, || now() - 2000, |it| it == first).await;
     for place in ahead {
         let port = cluster.member((wrong + place) % 3).unwrap().client_port;
         let plant = "/debug/failpoints/mvcc-revision-counted-twice";
@@ -70,21 +71,59 @@ async fn a_mark_that_is_too_low_does_not_hide_an_earlier_write() {
 }
 
 #[tokio::test]
-async fn a_write_that_changes_nothing_at_the_leader_is_marked() {
-    let cluster = Cluster::start(Options::new(1)).await.unwrap();
-    let revision = put(&cluster, 0, "key", "value").await;
-    let before = marked(&cluster, 0, || now() - 10, |it| it == revision).await;
-    succeed(&mut command(&format!(
-        "--endpoints={} del none",
-        cluster.url(0)
-    )));
-    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+async fn a_leader_in_a_dispute_marks_a_write_that_changed_nothing_there() {
+    let options = Options::new(3).flags([CALM[0], "--state-digest-interval=1h"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    // Each member compares the states once after its start, which this outwaits.
+    let first = put(&cluster, leader, "key", "first").await;
+    marked(&cluster, leader, || now() - 2000, |it| it == first).await;
+    // Each follower goes wrong at another entry, so no two members agree.
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        let port = cluster.member(follower).unwrap().client_port;
+        let plant = "/debug/failpoints/mvcc-revision-counted-twice";
+        http::send(port, "PUT", plant, "1*on").await.unwrap();
+        put(&cluster, follower, "key", "value").await;
+    }
+    let revision = revision(&cluster, leader).await;
+    let before = marked(&cluster, leader, || now() - 10, |it| it == revision).await;
+    let line = format!("--endpoints={} del none", cluster.url(leader));
+    succeed(&mut command(&line));
+    // A start compares the states.
+    cluster.terminate((leader + 1) % 3).await.unwrap();
+    cluster.start_member((leader + 1) % 3).unwrap();
+    let client = Client::new(Config::new([cluster.url(leader)])).unwrap();
     let later = wait::until("a later mark", wait::DEADLINE, async || {
         let found = client.revision_at(RevisionAtRequest { time: now() - 10 });
         let time = found.await.map_err(|it| it.to_string())?.marked_time;
         (time > before).then_some(()).ok_or(time.to_string())
     });
     later.await.unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_clock_that_is_behind_after_a_crash_does_not_backdate_the_last_write() {
+    let mut cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let revision = put(&cluster, 0, "key", "value").await;
+    marked(&cluster, 0, || now() - 10, |it| it == revision).await;
+    cluster.kill_all().unwrap();
+    let control = cluster.control(0).unwrap();
+    control.shift_clock(-600_000_000_000).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let line = format!("--endpoints={} del none", cluster.url(0));
+    succeed(&mut command(&line));
+    // A mark that is not due cannot be waited for.
+    tokio::time::sleep(std::time::Duration::from_millis(2500)).await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    let key = "key".into();
+    let history = client.history(HistoryRequest {
+        key,
+        ..Default::default()
+    });
+    let dated = history.await.unwrap().versions[0].time;
+    assert!(dated > now() - 300_000, "{dated}");
 }
 
 /// A single member got a put, two seconds later another, and was stopped.

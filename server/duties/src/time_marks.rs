@@ -1,4 +1,4 @@
-//! The leader marks the revision with its clock, each second in which there was a write.
+//! The leader marks the revision with its clock, each second in which the revision has moved.
 //!
 //! With an archive it also marks changes of leases and users. A later leader may have applied them
 //! late, and would otherwise archive them under that time.
@@ -53,21 +53,27 @@ async fn propose(replica: &Replica, slots: impl IntoIterator<Item = MemberAttrib
 
 async fn mark(replica: &Replica) -> TaskResult {
     let (cluster, store) = (&replica.cluster, &replica.store);
-    let mut marked = cluster.timeline().last_position();
+    // A leader that still replays its log would mark a revision again, perhaps by a wrong clock.
+    replica.gate.pass().await?;
+    let last = || cluster.timeline().last_position();
+    let mut marked = last();
     if marked.is_some_and(|it| it.revision > store.revision()) {
-        // Apply publishes a mark before the revision of its batch.
-        replica.gate.pass().await?;
         cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
-        marked = cluster.timeline().last_position();
+        marked = last();
     }
-    // A write that changed nothing here counts too: if this leader is wrong, it did at the others.
     let last_write = || cluster.write_index(store.revision());
     let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
     loop {
-        if (marked < Some(store.newest_change()) || marked_write < last_write())
-            && let Some((mark, write)) = current(replica).await
+        // If this leader is wrong, a write that changed nothing here may have at the others.
+        let may_have_missed = marked_write < last_write() && replica.is_in_doubt();
+        if (marked < Some(store.newest_change()) || may_have_missed)
+            && let Some((mut mark, write)) = current(replica).await
         {
+            // The indexes order the marks of a revision, and a restart forgets the last change's.
+            if let Some(last) = marked.filter(|it| it.revision == mark.revision) {
+                mark.index = mark.index.max(last.index);
+            }
             // Without this mark, a jump during a pause in the writes would leave no trace.
             let before = marked.zip(clock.observe(mark.time));
             let before = before.map(|(at, time)| TimeMark::new(at, time).attributes(marked_write));

@@ -41,16 +41,11 @@ impl Corrections {
         self.slots.get(&id).map(|(slot, _)| slot)
     }
 
-    /// What belongs in place of `slot`, if its mark is wrong. The store is at `revision`.
-    fn corrected(&self, slot: &MemberAttributes, revision: i64) -> Option<MemberAttributes> {
-        let mark = TimeMark::parse(slot)?;
+    /// The right revision for `slot`, if its mark has another. The store is at `revision`.
+    fn right_revision(&self, slot: &MemberAttributes, revision: i64) -> Option<i64> {
+        let marked = TimeMark::parse(slot)?.revision;
         let known = write_index_of(slot).and_then(|index| self.revision_after(index));
-        let right = known.unwrap_or(mark.revision.min(revision));
-        if right == mark.revision {
-            return None;
-        }
-        let slots = TimeMark::new(Position::of_revision(right), mark.time).attributes(None);
-        slots.into_iter().find(|it| it.member_id == slot.member_id)
+        Some(known.unwrap_or(marked.min(revision))).filter(|right| *right != marked)
     }
 
     fn revision_after(&self, index: u64) -> Option<i64> {
@@ -58,6 +53,25 @@ impl Corrections {
         let count = writes.partition_point(|it| it.index <= index);
         Some(writes.get(count.checked_sub(1)?)?.revision)
     }
+}
+
+impl State {
+    /// The last marked position of `revision`. A correction with a lower index would pass for an
+    /// earlier mark, and date the revision anew.
+    fn last_position_of(&self, revision: i64) -> Position {
+        let slots = self.attributes.range(SLOTS);
+        let marks = slots.filter_map(|(_, slot)| TimeMark::parse(slot));
+        let marks = marks.filter(|mark| mark.revision == revision);
+        marks.fold(Position::of_revision(revision), |last, it| {
+            last.max(it.position())
+        })
+    }
+}
+
+/// `slot` with another position.
+fn moved(slot: &MemberAttributes, position: Position) -> Option<MemberAttributes> {
+    let slots = TimeMark::new(position, TimeMark::parse(slot)?.time).attributes(None);
+    slots.into_iter().find(|it| it.member_id == slot.member_id)
 }
 
 impl Cluster {
@@ -84,7 +98,8 @@ impl Cluster {
     pub(crate) fn publish_at(&self, attributes: MemberAttributes, revision: i64, index: u64) {
         let (id, mut state) = (attributes.member_id, self.state.write());
         if SLOTS.contains(&id) {
-            match state.corrections.corrected(&attributes, revision) {
+            let right = state.corrections.right_revision(&attributes, revision);
+            match right.and_then(|it| moved(&attributes, state.last_position_of(it))) {
                 Some(slot) => state.corrections.slots.insert(id, (slot, index)),
                 None => state.corrections.slots.remove(&id),
             };
@@ -94,14 +109,13 @@ impl Cluster {
 
     /// Finds again what a restart has forgotten: the marks that are still ahead of `revision`.
     pub fn review_time_marks(&self, revision: i64, index: u64) {
-        let State {
-            attributes,
-            corrections,
-            ..
-        } = &mut *self.state.write();
-        for (id, slot) in attributes.range(SLOTS) {
-            if let Some(slot) = corrections.corrected(slot, revision) {
-                corrections.slots.entry(*id).or_insert((slot, index));
+        let state = &mut *self.state.write();
+        let position = state.last_position_of(revision);
+        for (id, slot) in state.attributes.range(SLOTS) {
+            if TimeMark::parse(slot).is_some_and(|mark| mark.revision > revision)
+                && let Some(slot) = moved(slot, position)
+            {
+                state.corrections.slots.entry(*id).or_insert((slot, index));
             }
         }
     }
@@ -142,6 +156,19 @@ mod tests {
         for unknown in [None, Some(9)] {
             assert_eq!([4, 9].map(|it| marked(it, unknown)), [4, 8]);
         }
+    }
+
+    #[test]
+    fn a_correction_does_not_date_its_revision_anew() {
+        let cluster = Cluster::default();
+        for (revision, index, time) in [(4, 10, 1000), (5, 20, 100_000), (6, 30, 900_000)] {
+            let mark = TimeMark::new(Position { revision, index }, time);
+            for slot in mark.attributes(None) {
+                cluster.publish_at(slot, 5, index + 1);
+            }
+        }
+        assert_eq!(cluster.timeline().first_with(5).unwrap().time, 100_000);
+        assert_eq!(cluster.timeline().at(500_000).unwrap().unwrap().revision, 5);
     }
 
     #[test]

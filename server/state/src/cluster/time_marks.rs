@@ -51,6 +51,12 @@ impl TimeMark {
         }
     }
 
+    /// The order in which marks were made. By time alone, one of a clock that went back would pass
+    /// for the first of its revision.
+    fn order(&self) -> (Position, i64) {
+        (self.position(), self.time)
+    }
+
     /// The attributes that store this mark, one for each ring. By `write_index`, the last write
     /// that it includes, every member can check the revision.
     pub fn attributes(self, write_index: Option<u64>) -> [MemberAttributes; RINGS.len()] {
@@ -109,8 +115,9 @@ impl Timeline {
     /// # Errors
     /// A leader's clock went back, so that `time` could mean either of two revisions.
     pub fn at(&self, time: i64) -> Result<Option<TimeMark>, Ambiguous<i64>> {
-        let mut stamps = Vec::from_iter(self.0.iter().map(|mark| (mark.revision, mark.time)));
-        stamps.sort_unstable();
+        let mut marks = self.0.clone();
+        marks.sort_unstable_by_key(TimeMark::order);
+        let stamps = Vec::from_iter(marks.iter().map(|mark| (mark.revision, mark.time)));
         let found = wall_time::last_by(&stamps, time)?;
         Ok(found.map(|(revision, time)| TimeMark::new(Position::of_revision(revision), time)))
     }
@@ -118,7 +125,7 @@ impl Timeline {
     /// The first mark that includes `revision`.
     pub fn first_with(&self, revision: i64) -> Option<TimeMark> {
         let later = self.0.iter().filter(|mark| mark.revision >= revision);
-        later.min_by_key(|mark| (mark.revision, mark.time)).copied()
+        later.min_by_key(|mark| mark.order()).copied()
     }
 
     /// Marked revisions, newest first, each with an age that it has at least at `now`.
@@ -129,7 +136,7 @@ impl Timeline {
     /// it is; each further one adds `step_max` at most. Steps back in time are subtracted.
     pub fn ages(mut self, now: i64, step_max: Duration) -> Vec<(i64, Duration)> {
         let step_max = i64::try_from(step_max.as_millis()).unwrap_or(i64::MAX);
-        self.0.sort_by_key(|mark| (mark.revision, mark.time));
+        self.0.sort_by_key(TimeMark::order);
         self.0.dedup();
         let end = self.0.last().map_or(now, |last| last.time.max(now));
         let (mut later, mut sum, mut longest) = (end, 0_i64, 0);
@@ -155,10 +162,7 @@ impl Timeline {
     /// The milliseconds by which the leader's clock had passed `time` at its last mark, if it had.
     /// A mark from an unset clock proves nothing.
     pub fn lead_over(&self, time: i64) -> Option<i64> {
-        let last = self
-            .0
-            .iter()
-            .max_by_key(|mark| (mark.position(), mark.time));
+        let last = self.0.iter().max_by_key(|mark| mark.order());
         let lead = last.map_or(0, |mark| mark.time.saturating_sub(time));
         (1..wall_time::ERROR_MAX).contains(&lead).then_some(lead)
     }
@@ -186,6 +190,22 @@ mod tests {
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
+    }
+
+    #[test]
+    fn a_later_mark_of_a_revision_does_not_backdate_it() {
+        let mark = |(revision, index, second): (i64, u64, i64)| TimeMark {
+            revision,
+            index,
+            time: second * 1000,
+        };
+        // A lease is granted while the clock is ten minutes behind.
+        let marks = [(2, 10, 100), (3, 20, 3700), (3, 30, 3100), (4, 40, 3710)];
+        let marks = Timeline(marks.map(mark).into());
+        let (earlier, later) = (2, 3);
+        assert_eq!(marks.at(3_400_000), Err(Ambiguous { earlier, later }));
+        assert_eq!(marks.first_with(3).unwrap().time, 3_700_000);
+        assert_eq!(marks.at(3_705_000).unwrap().unwrap().revision, 3);
     }
 
     #[test]
