@@ -127,7 +127,6 @@ impl Applier {
                     self.entered_term = Some(term);
                 }
                 let reply = self.parts.registry.is_awaited(id);
-                let revision_before = tx.current();
                 let mut context = EntryContext {
                     tx: &mut tx,
                     index,
@@ -142,24 +141,7 @@ impl Applier {
                     has_skipped: false,
                     has_write: false,
                 };
-                let mut stopwatch = Stopwatch::start(&self.slow, passage);
-                let mut replies = Vec::new();
-                for command in reader {
-                    let command = command.map_err(at(index))?;
-                    let outcome = self.apply_envelope(&mut context, &command, &mut stopwatch);
-                    if let Err(ApplyError::Store { reason }) = &outcome {
-                        return Err(StateMachineError::new(format!(
-                            "log entry {index}: {reason}"
-                        )));
-                    }
-                    if reply {
-                        replies.push(outcome);
-                    }
-                }
-                context.tally.add_to(&self.parts.metrics.mvcc);
-                if context.has_write || context.tx.current() != revision_before {
-                    self.state.cluster.note_write(index, context.tx.current());
-                }
+                let replies = self.apply_commands(&mut context, reader, passage)?;
                 begins_hash = context.begins_hash;
                 is_watched &= !context.has_skipped;
                 commits = context.commits;
@@ -191,6 +173,35 @@ impl Applier {
             self.parts.registry.complete(id, replies, passage);
         }
         Ok(())
+    }
+
+    /// Returns the replies, if somebody here waits for them.
+    fn apply_commands(
+        &self,
+        context: &mut EntryContext<'_>,
+        reader: FrameReader,
+        passage: Passage,
+    ) -> Result<Vec<Reply>, StateMachineError> {
+        let (index, revision_before) = (context.index, context.tx.current());
+        let mut stopwatch = Stopwatch::start(&self.slow, passage);
+        let mut replies = Vec::new();
+        for command in reader {
+            let command = command.map_err(at(index))?;
+            let outcome = self.apply_envelope(context, &command, &mut stopwatch);
+            if let Err(ApplyError::Store { reason }) = &outcome {
+                return Err(StateMachineError::new(format!(
+                    "log entry {index}: {reason}"
+                )));
+            }
+            if context.reply {
+                replies.push(outcome);
+            }
+        }
+        context.tally.add_to(&self.parts.metrics.mvcc);
+        if context.has_write || context.tx.current() != revision_before {
+            self.state.cluster.note_write(index, context.tx.current());
+        }
+        Ok(replies)
     }
 
     fn complete_headers(&self, replies: &mut [Reply], term: u64) {
