@@ -118,7 +118,7 @@ spec:
                   else
                     mv "$new" "$name.db"
                     sync .
-                    echo "No snapshot is deleted: the proof needs 0.12.0 and a finalized upgrade."
+                    echo "No snapshot is deleted: the proof needs 0.12.0, a finalized upgrade and a quorum."
                   fi
                   ls -l quoin-*.db
                   if [ -n "${GUARD:-}" ] && [ -z "${ETCD_FORBID_EMPTY_CLUSTER:-}" ]; then

@@ -6,7 +6,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 
 use super::ctl;
-use crate::client_tls::{command, finish};
+use crate::client_tls::{command, finish, succeed};
 use crate::managed::{MANAGED, lose_disk, start};
 use crate::support::{get, put, put_request};
 
@@ -96,6 +96,22 @@ async fn a_series_of_snapshots_ends_with_its_history() {
         put(&cluster, 0, "k", "v").await;
     }
     assert_ne!(save(&cluster).await, first);
+}
+
+#[tokio::test]
+async fn without_a_quorum_a_snapshot_is_saved_outside_any_series() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, series) = (
+        folder.path().join("new.db"),
+        folder.path().join("new.db.series"),
+    );
+    let mut cluster = Cluster::start(Options::new(2)).await.unwrap();
+    cluster.kill(1).unwrap();
+    let (url, path) = (cluster.url(0), file.display());
+    let line = format!("--endpoints={url} --command-timeout=1s snapshot save {path}");
+    let mut save = command(&line);
+    succeed(save.arg("--series-file").arg(&series));
+    assert!(file.exists() && !series.exists());
 }
 
 #[tokio::test]

@@ -73,7 +73,8 @@ pub(crate) async fn save(
     let unfinished = Unfinished::new(&part);
     let name = json!(part.display().to_string());
     log::json("created temporary db file", &[("path", name)]);
-    let series = series_file.map(|earlier| Series::begin(&client, Path::new(earlier)));
+    let limit = flags.global_duration("command-timeout")?;
+    let series = series_file.map(|earlier| Series::begin(&client, Path::new(earlier), limit));
     let series = OptionFuture::from(series).await;
     let saved = download(flags, &client, endpoint, &part, &out, key).await?;
     let label = Path::new(".").join(path).with_added_extension("series");
@@ -83,7 +84,7 @@ pub(crate) async fn save(
     }
     rename(unfinished, path).map_err(|error| file(path, &error))?;
     if let Some(series) = series {
-        match OptionFuture::from(series.map(|it| it.confirm(&client)))
+        match OptionFuture::from(series.map(|it| it.confirm(&client, limit)))
             .await
             .flatten()
         {

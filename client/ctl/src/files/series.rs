@@ -5,10 +5,11 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
-use std::{fs::File, path::Path};
+use std::{fs::File, path::Path, time::Duration};
 
 use quoin_base::atomic_file;
 use quoin_client::Client;
+use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{HistoryPoint, Relation};
 
 const FILE_BYTES_MAX: u64 = 256;
@@ -23,17 +24,19 @@ pub(super) struct Series {
 impl Series {
     /// Before the download: the series in the file `earlier` if the cluster continues that, and
     /// otherwise a new one. `None` if the cluster does not name its history.
-    pub(super) async fn begin(client: &Client, earlier: &Path) -> Option<Self> {
+    pub(super) async fn begin(client: &Client, earlier: &Path, limit: Duration) -> Option<Self> {
         let earlier = Self::read(earlier);
-        let (relation, point) = client.locate(earlier.map(|it| it.point)).await.ok()?;
+        // This waits for a member that is down, as the download would.
+        let _ = client.status(StatusRequest {}).await;
+        let (relation, point) = locate(client, earlier.map(|it| it.point), limit).await?;
         let continued = earlier.filter(|_| relation == Relation::Ancestor);
         let id = continued.map_or_else(|| RandomState::new().hash_one(()), |it| it.id);
         point.map(|point| Self { id, point })
     }
 
     /// After the download. `None` if another history has taken the endpoint over meanwhile.
-    pub(super) async fn confirm(self, client: &Client) -> Option<Self> {
-        let (relation, point) = client.locate(Some(self.point)).await.ok()?;
+    pub(super) async fn confirm(self, client: &Client, limit: Duration) -> Option<Self> {
+        let (relation, point) = locate(client, Some(self.point), limit).await?;
         let point = point.filter(|_| relation == Relation::Ancestor)?;
         Some(Self { point, ..self })
     }
@@ -57,4 +60,16 @@ impl Series {
             point: quoin_client::proto::parse_point(point)?,
         })
     }
+}
+
+/// A member without a quorum never answers this, but its snapshot may be the last one to be had.
+async fn locate(
+    client: &Client,
+    point: Option<HistoryPoint>,
+    limit: Duration,
+) -> Option<(Relation, Option<HistoryPoint>)> {
+    tokio::time::timeout(limit, client.locate(point))
+        .await
+        .ok()?
+        .ok()
 }
