@@ -13,78 +13,131 @@ use tokio::time::Instant;
 /// Two hours at one a second. A longer backlog drops every other stamp.
 const STAMPS_MAX: usize = 8192;
 
+/// Milliseconds by which a stamp may precede the mark of its position, since each has its tick.
+const TICKS_APART_MAX: i64 = 2000;
+
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Ascending by position, each with the instant from which its change waits.
-    stamps: Vec<(Stamp, Instant)>,
+    /// Ascending by position.
+    entries: Vec<Entry>,
     /// The last position that this member has stamped.
     observed: Position,
     clock: JumpDetector,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    stamp: Stamp,
+    /// The instant from which its change waits.
+    since: Instant,
+    /// The time is a leader's, or was compared with one.
+    is_checked: bool,
+}
+
+impl Entry {
+    /// Whether this member's clock was not behind at the stamp, given that it was right when it
+    /// showed `time` at `instant`.
+    fn fits(&self, (time, instant): (i64, Instant)) -> bool {
+        let between = instant.saturating_duration_since(self.since).as_millis();
+        let expected = time.saturating_sub(i64::try_from(between).unwrap_or(i64::MAX));
+        expected.saturating_sub(self.stamp.time) <= TICKS_APART_MAX
+    }
+}
+
 impl Backlog {
     /// Stamps `position` with this member's clock, unless it has a stamp already.
     pub(super) fn observe(&mut self, position: Position, time: i64) {
-        if self
-            .stamps
-            .last()
-            .is_some_and(|(last, _)| last.position >= position)
-        {
+        if (self.entries.last()).is_some_and(|last| last.stamp.position >= position) {
             return;
         }
         let is_new = std::mem::replace(&mut self.observed, position) < position;
         let unjumped = is_new.then(|| self.clock.observe(time)).flatten();
         let times = unjumped.into_iter().chain([time]);
-        self.stamps
-            .extend(times.map(|time| (Stamp { position, time }, Instant::now())));
-        if self.stamps.len() > STAMPS_MAX {
-            let newest = self.stamps.pop();
-            self.stamps = self
-                .stamps
-                .iter()
-                .copied()
-                .step_by(2)
-                .chain(newest)
-                .collect();
+        self.entries.extend(times.map(|time| Entry {
+            stamp: Stamp { position, time },
+            since: Instant::now(),
+            is_checked: false,
+        }));
+        if self.entries.len() > STAMPS_MAX {
+            let newest = self.entries.pop();
+            let thinned = self.entries.iter().copied().step_by(2);
+            self.entries = thinned.chain(newest).collect();
         }
     }
 
     /// Adds the leaders' time marks, and drops the stamps of this member that contradict them, as
-    /// if it was down or behind. The others stay, because no mark dates users or leases.
+    /// if it was down, lagged, or had a clock that was behind. The others stay, because they are
+    /// finer than thinned marks, and earlier than a mark that an outage has delayed.
     pub(super) fn adopt(&mut self, marks: Vec<Stamp>, now: i64) {
-        debug_assert!(marks.is_sorted());
-        let mut own = std::mem::take(&mut self.stamps).into_iter().peekable();
+        debug_assert!(marks.is_sorted_by_key(|mark| mark.position));
+        let present = (now, Instant::now());
+        let all = std::mem::take(&mut self.entries);
+        let mut own = all.iter().peekable();
         for mark in marks {
             // A mark from the future has an unknown age, which must not pass for none.
             let millis = (now - mark.time).max(mark.time - now - SKEW_MAX).max(0);
             let age = Duration::from_millis(millis.unsigned_abs());
-            let mut since = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
-            while let Some((stamp, seen)) = own.next_if(|(it, _)| it.position <= mark.position) {
-                since = since.min(seen);
-                let earliest = self.stamps.last().map_or(i64::MIN, |(last, _)| last.time);
-                if stamp.position < mark.position && (earliest..mark.time).contains(&stamp.time) {
-                    self.stamps.push((stamp, seen));
+            let mut since = present.1.checked_sub(age).unwrap_or(present.1);
+            // A reading of this member's clock that agrees with the leader's, if there is one.
+            let twin = all.get(all.partition_point(|it| it.stamp.position < mark.position));
+            let twin = twin.filter(|it| mark.time - it.stamp.time <= TICKS_APART_MAX);
+            let is_fresh = (0..SKEW_MAX).contains(&(now - mark.time));
+            let right = (twin.map(|it| (it.stamp.time, it.since))).or(is_fresh.then_some(present));
+            while let Some(entry) = own.next_if(|it| it.stamp.position <= mark.position) {
+                since = since.min(entry.since);
+                let earliest = self.entries.last().map_or(i64::MIN, |last| last.stamp.time);
+                if entry.stamp.position < mark.position
+                    && (earliest..mark.time).contains(&entry.stamp.time)
+                    && (entry.is_checked || right.is_some_and(|right| entry.fits(right)))
+                {
+                    self.push_checked(entry.stamp, entry.since);
                 }
             }
-            self.stamps.push((mark, since));
+            self.push_checked(mark, since);
         }
-        self.stamps.extend(own);
+        // No mark has these changes yet, so the clock of the present leader dates them.
+        (self.entries).extend(own.filter(|it| it.is_checked || it.fits(present)));
+    }
+
+    fn push_checked(&mut self, stamp: Stamp, since: Instant) {
+        self.entries.push(Entry {
+            stamp,
+            since,
+            is_checked: true,
+        });
     }
 
     /// Drops the stamps up to `archived`.
     pub(super) fn trim(&mut self, archived: Position) {
-        self.stamps.retain(|(stamp, _)| stamp.position > archived);
+        self.entries.retain(|it| it.stamp.position > archived);
     }
 
     /// Oldest first.
     pub(super) fn stamps(&self) -> Vec<Stamp> {
-        self.stamps.iter().map(|(stamp, _)| *stamp).collect()
+        self.entries.iter().map(|it| it.stamp).collect()
     }
 
     /// The instant of the oldest change.
     pub(super) fn oldest(&self) -> Option<Instant> {
-        self.stamps.first().map(|(_, since)| *since)
+        self.entries.first().map(|it| it.since)
     }
+}
+
+/// The first time of each position in `marks`. A leader whose clock has gone back marks the
+/// previous position again, which may be archived already, so that time goes to the next one.
+pub(super) fn stamps_of(mut marks: Vec<Stamp>) -> Vec<Stamp> {
+    marks.sort();
+    let (mut stamps, mut repeated) = (Vec::new(), None);
+    for same in marks.chunk_by(|one, other| one.position == other.position) {
+        let (Some(&first), Some(last)) = (same.first(), same.last()) else {
+            continue;
+        };
+        let unjumped = repeated.filter(|time: &i64| time.saturating_sub(first.time) > SKEW_MAX);
+        stamps.extend(unjumped.map(|time| Stamp { time, ..first }));
+        stamps.push(first);
+        repeated = (last.time > first.time).then_some(last.time);
+    }
+    stamps
 }
 
 #[cfg(test)]
@@ -119,6 +172,53 @@ mod tests {
             backlog.adopt([(1, 10), (5, 20)].map(stamp).to_vec(), 80);
             assert_eq!(backlog.stamps(), [(1, 10), (3, 15), (5, 20)].map(stamp));
         }
+    }
+
+    /// The stamps that remain of `own`, which are made as many seconds apart as their times are.
+    /// The adoption at `now` follows the last one after `waited` seconds.
+    async fn adopted(own: &[(i64, i64)], marks: &[(i64, i64)], waited: u64, now: i64) -> Vec<i64> {
+        let (mut backlog, mut before) = (Backlog::default(), own[0].1);
+        for &(revision, second) in own {
+            tokio::time::advance(Duration::from_secs(second.abs_diff(before))).await;
+            backlog.observe(Position::of_revision(revision), second * 1000);
+            before = second;
+        }
+        tokio::time::advance(Duration::from_secs(waited)).await;
+        let marks = Vec::from_iter(marks.iter().map(|it| stamp((it.0, it.1 * 1000))));
+        for _ in 0..2 {
+            backlog.adopt(marks.clone(), now * 1000);
+        }
+        Vec::from_iter(backlog.stamps().iter().map(|it| it.time / 1000))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_stamps_of_a_follower_whose_clock_was_behind_are_dropped() {
+        let (own, mark) = ([(3, 400), (5, 401), (6, 402)], [(5, 1001)]);
+        // The clock has been corrected, at once or after a long wait.
+        assert_eq!(adopted(&own, &mark, 1, 1003).await, [1001]);
+        assert_eq!(adopted(&own, &mark, 900, 1902).await, [1001]);
+        // It is still behind, which the unmarked change shows.
+        assert_eq!(adopted(&own, &mark, 1, 403).await, [1001, 402]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stamps_stay_long_before_a_mark_that_is_thinned_or_delayed() {
+        let own = [(3, 400), (5, 450)];
+        assert_eq!(adopted(&own, &[(5, 451)], 7000, 7450).await, [400, 451]);
+        assert_eq!(adopted(&own, &[(5, 1050)], 601, 1051).await, [400, 1050]);
+    }
+
+    #[test]
+    fn the_mark_before_a_jump_goes_to_the_next_position() {
+        let marks = [
+            (3, 80_000),
+            (2, 50_000),
+            (2, 100_000),
+            (2, 50_000),
+            (4, 90_000),
+        ];
+        let stamps = [(2, 50_000), (3, 100_000), (3, 80_000), (4, 90_000)];
+        assert_eq!(stamps_of(marks.map(stamp).into()), stamps.map(stamp));
     }
 
     #[test]

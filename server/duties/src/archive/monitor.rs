@@ -9,8 +9,9 @@ use quoin_state::cluster::ArchiveMark;
 use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
 
+use super::backlog::{self, Backlog};
 use super::notes::{BaseSize, Checked, Standing};
-use super::{archivist::Archivist, backlog::Backlog, shared::Archive};
+use super::{archivist::Archivist, shared::Archive};
 
 /// A lag of this much more than the interval is logged.
 const LAG_MARGIN: Duration = Duration::from_secs(60);
@@ -79,16 +80,16 @@ pub(super) fn add_time_marks(member: &Archivist, archive: &Archive, archived: Po
     archive.backlog.lock().adopt(marks, archive.now());
 }
 
-/// The cluster's time marks after `start`, ascending, without those of an unset clock.
+/// The cluster's time marks after `start`, by position, without those of an unset clock.
 pub(super) fn time_marks(member: &Archivist, archive: &Archive, start: Position) -> Vec<Stamp> {
     let (marks, now) = (member.cluster.timeline().into_marks(), archive.now());
     let mut stamps = Vec::from_iter(marks.iter().map(|mark| Stamp {
         position: mark.position(),
         time: mark.time,
     }));
-    stamps.retain(|it| it.position > start && it.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
-    stamps.sort();
-    stamps.dedup_by_key(|stamp| stamp.position);
+    stamps.retain(|it| it.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
+    let mut stamps = backlog::stamps_of(stamps);
+    stamps.retain(|it| it.position > start);
     stamps
 }
 
