@@ -381,3 +381,17 @@ async fn a_recorded_dispute_is_decided_by_a_forced_start() {
         .unwrap();
     put(&cluster, 0, "key", "goes on").await;
 }
+
+#[tokio::test]
+async fn the_status_shows_hashes_that_differ_while_the_third_member_is_down() {
+    let tie = Tie::prepare(&["--state-digest-interval=0", "--corrupt-check-time=1s"]).await;
+    tie.diverge().await;
+    let line = format!("--endpoints={} status", tie.cluster.url(tie.right));
+    let shown = wait::until("the report", wait::DEADLINE, async || {
+        let (_, said, _) = finish(&mut command(&line), "");
+        said.contains("stored data differs")
+            .then_some(())
+            .ok_or(said)
+    });
+    shown.await.unwrap();
+}

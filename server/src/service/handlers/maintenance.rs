@@ -73,6 +73,13 @@ impl MaintenanceService {
             errors.push(refused.message().to_owned());
         }
         errors.extend(context.alarm_texts());
+        if context.agreement.is_hash_disputed() {
+            errors.push(
+                "quoin: the members' stored data differs, and no majority has decided yet; compare \
+                 them with `quoinctl endpoint hashkv --cluster`, and see docs/corruption.md"
+                    .to_owned(),
+            );
+        }
         errors.extend(context.node.forked_peers().into_iter().map(|id| {
             format!(
                 "quoin: member {id:x} has another history (split brain); see docs/corruption.md"

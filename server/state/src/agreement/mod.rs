@@ -339,6 +339,11 @@ impl Agreement {
         self.inner.state.lock().ballots.has_open_dispute()
     }
 
+    /// The same for hashes, where a voter that is down leaves it open for minutes.
+    pub fn is_hash_disputed(&self) -> bool {
+        self.inner.state.lock().hash_ballots.has_open_dispute()
+    }
+
     /// CORRUPT is raised for this id, or a tie is disarmed. That settles what it was owed.
     pub fn note_alarm(&self, member_id: u64) {
         let mut state = self.inner.state.lock();
