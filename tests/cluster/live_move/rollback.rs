@@ -15,7 +15,8 @@ use quoin_tests::{http, wait};
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
 };
-use crate::support::{Watch, get, key, put, put_request, revision};
+use crate::client_tls::{command, succeed};
+use crate::support::{CALM, Watch, get, key, put, put_request, revision};
 
 const REPLICATING_CUT: &str = "move cut --yes --force --max-pause=20s --reverse-replication";
 
@@ -339,4 +340,35 @@ async fn a_gap_in_the_leaders_history_is_reported_and_leaves_the_window_open() {
     let is_reported = |it: &MoveStatusResponse| it.problem.contains("lacks a change");
     let status = moving::wait_status(&quoin, "the gap", is_reported).await;
     assert_ne!(status.unwrap().way_back_until, 0);
+}
+
+#[tokio::test]
+async fn a_bump_of_the_revision_closes_the_window() {
+    let (_etcd, mut quoin) = cut(&[]).await;
+    let bump = "--force-new-cluster-bump-amount=1000000000";
+    restart(&mut quoin, &["--force-new-cluster", bump]).await;
+    let closed = moving::wait_status(&quoin, "the close", |it| it.way_back_until == 0);
+    assert!(closed.await.unwrap().problem.contains("has closed"));
+}
+
+#[tokio::test]
+async fn a_leader_with_other_keys_than_most_members_does_not_roll_back() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    let options = Options::new(3).flags([CALM[0], "--state-digest-interval=0"]);
+    let mut quoin = moving::start_follower(options, &etcd.urls()).await.unwrap();
+    force(&quoin, Verb::Cut).await;
+    put(&quoin, 2, "key", "before").await;
+    quoin.terminate(2).await.unwrap();
+    crate::digest::plant(&quoin, 2, "wrong").await;
+    quoin.start_member(2).unwrap();
+    quoin.wait_ready().await.unwrap();
+    put(&quoin, 0, "key", "after").await;
+    let (leader, wrong_id) = (quoin.wait_leader().await, quoin.member_id(0, 2).await);
+    let (url, wrong_id) = (quoin.url(leader.unwrap()), wrong_id.unwrap());
+    succeed(&mut command(&format!(
+        "--endpoints={url} move-leader {wrong_id:x}"
+    )));
+    let refused = ctl(&quoin, "move back --yes").unwrap_err();
+    assert!(refused.contains("not that of most members"), "{refused}");
+    assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
 }

@@ -201,11 +201,16 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
         let revisions = match backlog::read(&session.store, *surveyed, newest).await {
             // The replay has passed the survey.
             Err(_) if session.mark().mirrored_revision > *surveyed => break,
-            Err(Error::Compacted(_)) if *surveyed >= session.store.read().rollback_floor()? => {
+            // A bump of the revision, which all members share, comes with a compaction.
+            Err(Error::Compacted(_)) if *surveyed >= session.store.compact_revision() => {
                 return report_gap(session, *surveyed).await;
             }
             Err(error @ (Error::Compacted(_) | Error::TooLarge(_))) => {
-                return close(session, &error.to_string()).await;
+                // A leader whose own state is wrong may lack a revision that the others have.
+                return match session.is_undisputed().await {
+                    true => close(session, &error.to_string()).await,
+                    false => Ok(()),
+                };
             }
             read => read?,
         };

@@ -9,7 +9,7 @@ use quoin_client::proto::reason::UNFENCED;
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::status::{self, Monitor, POLL_PAUSE};
-use super::{members, report};
+use super::{hashes, members, report};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
@@ -30,12 +30,16 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let client = connect::client(flags, Patience::Short).await?;
     let status = status::ask(&client).await?;
-    if matches!(verb, Verb::Cut | Verb::Rehearse)
-        && status.phase() == MovePhase::Following
-        && !request.force
-        && let obstacles @ [_, ..] = &members::obstacles(&client).await[..]
-    {
-        return refuse(&client, request, replicates, obstacles, is_json).await;
+    let obstacles = match (verb, status.phase()) {
+        _ if request.force => Vec::new(),
+        (Verb::Cut | Verb::Rehearse, MovePhase::Following) => members::obstacles(&client).await,
+        (Verb::Back | Verb::Rehearse, MovePhase::Open) if status.way_back_until != 0 => {
+            Vec::from_iter(hashes::obstacle(&client).await)
+        }
+        _ => Vec::new(),
+    };
+    if !obstacles.is_empty() {
+        return refuse(&client, request, replicates, &obstacles, is_json).await;
     }
     let question = match question(verb, replicates, status.source_kind()) {
         Some(question) if !flags.switch("yes")? => Some(question),

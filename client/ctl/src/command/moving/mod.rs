@@ -1,6 +1,7 @@
 //! move: the status and the verbs of a live move or a standby. The cluster's leader does the work.
 
 mod act;
+mod hashes;
 mod members;
 mod report;
 mod status;

@@ -1,0 +1,68 @@
+//! Compares the members' keys before a rollback.
+//!
+//! The leader replays what it has stored, and compares etcd with that. If it has lost a record,
+//! only the other members can tell.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoin_client::Client;
+use quoin_client::proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
+use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
+use tokio::time::timeout;
+
+use crate::one_member::{self, Proof};
+
+/// A member that is down must not hold up a rollback for longer.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A compaction between two members' hashes makes them incomparable.
+const ATTEMPTS_MAX: usize = 3;
+
+/// An obstacle unless most members that answer have the leader's hash. Warns if none is compared.
+pub(super) async fn obstacle(client: &Client) -> Option<Finding> {
+    let list = client
+        .member_list(MemberListRequest::default())
+        .await
+        .ok()?;
+    if list.members.len() == 1 {
+        return None;
+    }
+    let cluster_id = list.header.unwrap_or_default().cluster_id;
+    let reach = async |member| {
+        let alone = one_member::reach(client, member, cluster_id, Proof::Alive).await;
+        let alone = alone.ok()?;
+        let status = alone.status(StatusRequest {}).await.ok()?;
+        Some((alone, status.leader, status.header?.revision))
+    };
+    for _ in 0..ATTEMPTS_MAX {
+        let members = (list.members.iter()).map(|it| timeout(MEMBER_TIMEOUT, reach(it)));
+        let members = Vec::from_iter(join_all(members).await.into_iter().flatten().flatten());
+        let revision = members.iter().map(|it| it.2).min().unwrap_or(0);
+        let hashes = members.iter().map(async |(member, leader, _)| {
+            let hash = member.hash_kv(HashKvRequest { revision }).await.ok()?;
+            let is_leader = hash.header?.member_id == *leader;
+            Some((is_leader, hash.compact_revision, hash.hash))
+        });
+        let hashes = Vec::from_iter(join_all(hashes).await.into_iter().flatten());
+        let Some(&(_, compacted, hash)) = hashes.iter().find(|it| it.0 && hashes.len() > 1) else {
+            break;
+        };
+        if hashes.iter().any(|it| it.1 != compacted) {
+            continue;
+        }
+        let equal_count = hashes.iter().filter(|it| it.2 == hash).count();
+        return (2 * equal_count <= hashes.len()).then(|| Finding {
+            kind: Kind::Obstacle.into(),
+            text: format!(
+                "the leader's HashKV at revision {revision} is not that of most members, so etcd \
+                 could get wrong keys; compare them with `quoinctl endpoint hashkv --cluster`, and \
+                 run `quoinctl move-leader` to a right one"
+            ),
+        });
+    }
+    crate::complain(
+        "The leader's keys were not compared with another member's. That needs their client URLs, \
+         and for a large store a longer --command-timeout.",
+    );
+    None
+}
