@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig};
 use quoin_proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
-    quoinpb::{DigestBegin, Quarantine as QuarantineCommand, StateHashBegin, command::Request},
+    quoinpb::{DigestBegin, Quarantine as QuarantineCommand, command::Request},
 };
 use quoin_state::{
     agreement::{Divergence, Finding, Parting, Quarantine, Subject, Vote},
@@ -159,8 +159,7 @@ impl AgreementDuty {
             // The look may have come before the last request's entry.
             self.hashing.lock().hash_pinned(&self.agreement);
             if self.hashing.lock().is_due(self.store.compact_revision()) {
-                self.propose(Request::StateHashBegin(StateHashBegin {}))
-                    .await;
+                is_committed(self.begin_hash().await);
             }
             let hashed = self.hashing.lock().take_hashed();
             if let Some((index, value)) = hashed {

@@ -371,4 +371,5 @@ async fn a_leader_with_other_keys_than_most_members_does_not_roll_back() {
     let refused = ctl(&quoin, "move back --yes").unwrap_err();
     assert!(refused.contains("not that of most members"), "{refused}");
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
+    crate::digest::wait_quarantined(&quoin, 2).await;
 }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, collections::VecDeque, convert::Infallible, time::Duration};
 
 use quoin_base::{blocking, key_range::KeyRange};
-use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use tokio::time::{Instant, sleep};
 
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, byte_seconds, sent_bytes, time_upload};
@@ -249,8 +248,7 @@ async fn survey(session: &Session, surveyed: &mut i64, sizes: &mut Sizes) -> Res
 /// window stays open, and a comparison of the hashes takes a damaged leader out of service.
 async fn report_gap(session: &Session, after: i64) -> Result<()> {
     if !(session.figures.borrow().concerns).contains_key(&Concern::Gap) {
-        let begin = Request::StateHashBegin(StateHashBegin {});
-        session.proposer.propose(begin).await?;
+        session.begin_hash().await?;
     }
     let problem = format!(
         "the leader lacks a change after revision {after}, so it cannot return to etcd; run \

@@ -36,6 +36,16 @@ impl Drop for SteeringGuard<'_> {
 }
 
 impl Verb {
+    /// quoinctl also asks for this when it has seen the members' hashes differ. Their own
+    /// comparison then takes the wrong member out of service.
+    pub(super) async fn rehearse_back(&mut self) -> Result<()> {
+        self.back(true).await?;
+        if self.local.members().len() > 1 {
+            self.local.begin_hash().await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn back(&mut self, is_rehearsal: bool) -> Result<()> {
         let guarding = self.guarding().await?;
         let session = &guarding.session;

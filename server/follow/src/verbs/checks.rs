@@ -27,6 +27,10 @@ impl Verb {
         if let Some(split) = local.split_problem() {
             self.note(Kind::Failure, split);
         }
+        if local.agreement.is_hash_disputed() {
+            let text = "the stored data of this cluster's members differs; see `quoinctl status`";
+            self.note(Kind::Obstacle, text);
+        }
         let own_fence = Fence::of(&local.mark());
         for alarm in fence::alarms(source)
             .await?

@@ -131,9 +131,8 @@ impl Verb {
             (_, MovePhase::None) => "this cluster follows no other",
             (Rehearse | Cut, Following) if mark.is_halted => "this cluster has stopped following",
             (Rehearse | Cut, Following) => return self.rehearse_and_cut().await,
-            (Rehearse | Back, Open) if mark.has_way_back() => {
-                return self.back(verb == Rehearse).await;
-            }
+            (Rehearse, Open) if mark.has_way_back() => return self.rehearse_back().await,
+            (Back, Open) if mark.has_way_back() => return self.back(false).await,
             (Promote, Seeding | Following) if old_copy::whole_revision(&self.local).is_some() => {
                 return self.promote().await;
             }

@@ -7,6 +7,7 @@ mod terms;
 use std::{ops::Deref, time::Duration};
 
 use quoin_base::{budget::Client, task_set::TaskSet};
+use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use quoin_proto::{etcdserverpb::Member, quoinapipb::MovePhase};
 use quoin_raft::{Node, Quorums};
 use tokio::sync::watch;
@@ -65,6 +66,15 @@ impl Replica {
         let command = Envelope::vote(vote, subject);
         let (reply, _times) = self.proposer.submit(Client::INTERNAL, command).await?;
         Ok(reply.map(drop)?)
+    }
+
+    /// Has all members hash what they store, and compare that in the background.
+    ///
+    /// # Errors
+    /// As [`Proposer::propose`].
+    pub async fn begin_hash(&self) -> Result<(), ProposalError> {
+        let begin = Request::StateHashBegin(StateHashBegin {});
+        self.proposer.propose(begin).await.map(drop)
     }
 
     /// Whether this member's state is wrong, or may be: a difference is open or ended in a tie.
