@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quoin_client::proto::quoinapipb::finding::Kind;
 use quoin_client::proto::quoinapipb::move_request::Verb;
-use quoin_client::proto::quoinapipb::{Finding, MovePhase, MoveRequest, MoveResponse, SourceKind};
+use quoin_client::proto::quoinapipb::{
+    Finding, MovePhase, MoveRequest, MoveResponse, MoveStatusResponse, SourceKind,
+};
 use quoin_client::proto::reason::UNFENCED;
 use quoin_client::{Client, Error, ServerErrorKind};
 
@@ -30,14 +32,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let client = connect::client(flags, Patience::Short).await?;
     let status = status::ask(&client).await?;
-    let obstacles = match (verb, status.phase()) {
-        _ if request.force => Vec::new(),
-        (Verb::Cut | Verb::Rehearse, MovePhase::Following) => members::obstacles(&client).await,
-        (Verb::Back | Verb::Rehearse, MovePhase::Open) if status.way_back_until != 0 => {
-            Vec::from_iter(hashes::obstacle(&client).await)
-        }
-        _ => Vec::new(),
-    };
+    let obstacles = obstacles(&client, request, &status).await;
     if !obstacles.is_empty() {
         return refuse(&client, request, replicates, &obstacles, is_json).await;
     }
@@ -104,6 +99,22 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         (reply.findings).retain(|it| !shown.contains(&(it.kind, gist(&it.text))));
     }
     conclude(is_json, verb, &reply)
+}
+
+/// What the leader cannot find by itself.
+async fn obstacles(
+    client: &Client,
+    request: MoveRequest,
+    status: &MoveStatusResponse,
+) -> Vec<Finding> {
+    match (request.verb(), status.phase()) {
+        _ if request.force => Vec::new(),
+        (Verb::Cut | Verb::Rehearse, MovePhase::Following) => members::obstacles(client).await,
+        (Verb::Back | Verb::Rehearse, MovePhase::Open) if status.way_back_until != 0 => {
+            Vec::from_iter(hashes::obstacle(client).await)
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Fails with `obstacles`, beside what a rehearsal finds.
