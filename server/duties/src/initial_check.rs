@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use quoin_state::agreement::{HashPair, Subject};
 use quoin_state::replica::{Replica, TaskResult};
 
@@ -34,11 +33,7 @@ pub async fn check_initial_state(replica: &Replica) {
 }
 
 async fn compare(replica: &Replica) -> TaskResult {
-    let begin = Request::StateHashBegin(StateHashBegin {});
-    let hashed = replica
-        .agreement
-        .hash_now(replica.proposer.propose(begin))
-        .await;
+    let hashed = replica.agreement.hash_now(replica.begin_hash()).await;
     let (index, own) = hashed?;
     if replica.node.status().leader == Some(replica.member_id) {
         // The others compare theirs with this one.

@@ -175,7 +175,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Returns the replies, if somebody here waits for them.
+    /// Returns the replies, if a request at this member waits for them.
     fn apply_commands(
         &self,
         context: &mut EntryContext<'_>,

@@ -3,18 +3,15 @@
 //! The leader replays what it has stored, and compares etcd with that. If it has lost a record,
 //! only the other members can tell.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use quoin_client::Client;
 use quoin_client::proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
 use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
 use tokio::time::timeout;
 
+use super::members::MEMBER_TIMEOUT;
 use crate::one_member::{self, Proof};
 
-/// A member that is down must not hold up a rollback for longer.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A compaction between two members' hashes makes them incomparable.
 const ATTEMPTS_MAX: usize = 3;
 

@@ -12,8 +12,8 @@ use crate::usage::Usage;
 
 /// As in the leader's check of itself.
 const QUOTA_PERCENT_MAX: i64 = 90;
-/// A member that is down must not hold up a cutover for longer.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that is down must not hold up a cutover or a rollback for longer.
+pub(super) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the cluster does not answer here, the verb says why.
 pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
