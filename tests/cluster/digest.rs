@@ -110,7 +110,7 @@ pub(crate) async fn wait_alarms(cluster: &Cluster, position: usize, members: &[u
     .unwrap();
 }
 
-async fn member_id(cluster: &Cluster, position: usize) -> u64 {
+pub(crate) async fn member_id(cluster: &Cluster, position: usize) -> u64 {
     let status = cluster.status(position).await.unwrap();
     status.header.unwrap().member_id
 }
@@ -294,12 +294,12 @@ async fn a_leader_that_differs_hands_over_and_is_repaired() {
 }
 
 /// A value that can be found in the files.
-const MARK: &str = "a-value-that-stands-out-in-any-file-0123456789";
+pub(crate) const MARK: &str = "a-value-that-stands-out-in-any-file-0123456789";
 
 /// Changes one bit of the stored value of a stopped member, in every copy. The digest does
 /// not know of it, nor does who reads the block if that `is_sealed` again by a checksum
 /// that fits.
-fn flip_stored_bit(cluster: &Cluster, position: usize, is_sealed: bool) {
+pub(crate) fn flip_stored_bit(cluster: &Cluster, position: usize, is_sealed: bool) {
     let member = cluster.member(position).unwrap();
     let mut flipped = 0;
     for path in files_under(&member.data.join("member/backend")) {
@@ -342,7 +342,7 @@ fn sealed_block(bytes: &[u8], from: usize) -> Option<std::ops::Range<usize>> {
 }
 
 /// Members that have stored the value, and which of them leads.
-async fn start_marked(more_flags: &[&str]) -> (Cluster, usize) {
+pub(crate) async fn start_marked(more_flags: &[&str]) -> (Cluster, usize) {
     // The engine checks its pages after a crash only.
     let options = Options::new(3).flags([CALM[0]]).flags(more_flags);
     let cluster = Cluster::start(options).await.unwrap();
@@ -493,28 +493,6 @@ async fn a_member_that_cannot_read_a_block_serves_until_another_one_leads() {
     wait_alarms(&cluster, sound, &[]).await;
     assert_in_service(&cluster, &[0, 1, 2]).await;
     assert_members_agree(&cluster).await;
-}
-
-#[tokio::test]
-async fn a_member_that_ended_before_it_noted_its_damage_is_not_called_repaired() {
-    let (mut cluster, leader) = start_marked(&[]).await;
-    let bad = (leader + 1) % 3;
-    let id = member_id(&cluster, bad).await;
-    cluster.terminate(bad).await.unwrap();
-    start_damaged(&mut cluster, bad).await;
-    wait_quarantined(&cluster, bad).await;
-    cluster.terminate(bad).await.unwrap();
-    let data = &cluster.member(bad).unwrap().data;
-    fs::remove_file(data.join("member/quarantine.json")).unwrap();
-    cluster.start_member(bad).unwrap();
-    cluster.wait_member_ready(bad).await.unwrap();
-    // All that is left of it, and what it applied is equal to the leader's.
-    wait_alarms(&cluster, leader, &[id]).await;
-    let refused = repair(&cluster, id).unwrap_err();
-    assert!(refused.contains("quoinctl member repair"), "{refused}");
-    repair(&cluster, id).unwrap();
-    assert_eq!(get(&cluster, bad, "mark").await.as_deref(), Some(MARK));
-    wait_alarms(&cluster, leader, &[]).await;
 }
 
 #[tokio::test]

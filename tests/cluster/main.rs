@@ -44,6 +44,7 @@ mod install_page;
 mod last_copy;
 mod late_volumes;
 mod leaks;
+mod left_alarms;
 mod limits;
 mod links;
 mod live_move;

@@ -1,18 +1,15 @@
 //! Runs `member repair` for a member that is in quarantine because it cannot read its own data.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc};
 
 use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::SourceKind;
-use quoin_base::{backoff::Backoff, blocking, config::ServerConfig};
+use quoin_base::{blocking, config::ServerConfig};
 use tokio::time::sleep;
 
 use super::damage::Cause;
 use super::record::{Phase, Record};
-use crate::service::{Context, RepairService};
-
-/// Each attempt may copy the whole state.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+use crate::service::{Context, RepairService, UNATTENDED_PAUSES};
 
 /// Also exports the time of the last repair of either kind.
 pub(crate) fn spawn(config: Arc<ServerConfig>, context: Context, service: Arc<RepairService>) {
@@ -35,7 +32,7 @@ pub(crate) fn spawn(config: Arc<ServerConfig>, context: Context, service: Arc<Re
         .tasks
         .clone()
         .spawn_until_stopped("self-repair", async move {
-            let mut pauses = PAUSES;
+            let mut pauses = UNATTENDED_PAUSES;
             loop {
                 sleep(pauses.next_pause()).await;
                 match repair(&config, &context, &service, &last).await {
@@ -53,32 +50,17 @@ async fn repair(
     service: &RepairService,
     last: &Mutex<Option<Record>>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let own = context.member_id;
-    let run = async || {
-        service
-            .run(true)
-            .await
-            .map_err(|it| it.message().to_owned())
-    };
-    match context.quarantine.divergence() {
-        _ if !context.has_leader() => {}
-        Some(found) if found.is_unreadable => {
-            let (read, written) = (Arc::clone(config), Arc::clone(config));
-            blocking::spawn(move || Record::unfinished(&read)).await??;
-            run().await?;
-            let mut record = Record::new(context.cluster_id, own, Cause::State);
-            record.member_id = own;
-            let note = move || record.enter(&written, Phase::Done).map(|()| record);
-            let record = blocking::spawn(note).await??;
-            *last.lock() = Some(record);
-        }
-        // A restart came between the end of the quarantine and that of its alarm.
-        None if context.alarms.quarantined_since(own).is_some()
-            && context.store.damage().is_none() =>
-        {
-            run().await?;
-        }
-        _ => {}
+    let is_unreadable = (context.quarantine.divergence()).is_some_and(|it| it.is_unreadable);
+    if !is_unreadable || !context.has_leader() {
+        return Ok(());
     }
+    let (read, written) = (Arc::clone(config), Arc::clone(config));
+    blocking::spawn(move || Record::unfinished(&read)).await??;
+    (service.run(true).await).map_err(|it| it.message().to_owned())?;
+    let mut record = Record::new(context.cluster_id, context.member_id, Cause::State);
+    record.member_id = context.member_id;
+    let note = move || record.enter(&written, Phase::Done).map(|()| record);
+    let record = blocking::spawn(note).await??;
+    *last.lock() = Some(record);
     Ok(())
 }
