@@ -384,6 +384,13 @@ async fn a_dry_run_changes_nothing_and_counts_what_the_revert_then_does() {
     assert!(ctl("").contains("Reverted at revision 5: 1 put, 1 deleted"));
 }
 
+#[test]
+fn a_local_time_in_a_zone_that_the_machine_lacks_is_refused() {
+    let mut extract = command("archive extract . out.db --to=2026-01-31T14:05");
+    let (status, _, errors) = finish(extract.env("TZ", "Europe/Atlantis"), "");
+    assert!(status != 0 && errors.contains("install tzdata"), "{errors}");
+}
+
 #[tokio::test]
 async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();

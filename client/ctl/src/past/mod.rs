@@ -6,3 +6,4 @@ pub(crate) mod decode;
 pub(crate) mod history;
 pub(crate) mod moment;
 pub(crate) mod namespace;
+mod zone;

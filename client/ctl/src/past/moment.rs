@@ -9,6 +9,7 @@ use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, RevisionAtRequest};
 use quoin_offline::archive::{Position, Target};
 
+use super::zone;
 use crate::failure::Failure;
 use crate::flags::Flags;
 
@@ -17,6 +18,9 @@ const CLOCK_SKEW_MAX: i64 = 5000;
 
 const UNKNOWN_FORM: &str = "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, \
     10m or 2d, nor a file that exists";
+
+const UNKNOWN_ZONE: &str = "this machine lacks the time zone that TZ names; install tzdata, or add \
+    the offset, as in 2026-01-31T14:05:00+01:00";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
@@ -77,6 +81,7 @@ impl Moment {
         let midnight = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN));
         let local = local.or_else(midnight);
         match local.map(|local| local.and_local_timezone(Local).single()) {
+            Some(_) if !zone::is_known() => Err(UNKNOWN_ZONE),
             Some(Some(time)) => Ok(Self::Time(time.timestamp_millis())),
             Some(None) => Err("the clocks changed at that time; add the offset, as in RFC 3339"),
             None if PathBuf::from(text).exists() => Ok(Self::Backup(text.into())),
