@@ -1,8 +1,11 @@
 //! Reaches one member at the client URLs that it advertises.
 
-use futures_util::future::select_ok;
-use quoin_client::Client;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_ok};
 use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use quoin_client::{Client, Error};
+use tokio::time::timeout;
 
 use crate::failure::{Failure, STATUS_ERROR, describe};
 
@@ -48,4 +51,27 @@ pub(crate) async fn reach(
         })
     });
     Ok(select_ok(probes).await?.0)
+}
+
+/// Runs `ask` at each member that `is_due`, all at once. Answers their ids, with `None` for a
+/// member that has not answered within `limit`.
+pub(crate) async fn ask_each<T>(
+    cluster: &Client,
+    is_due: impl Fn(&Member) -> bool,
+    limit: Duration,
+    ask: impl AsyncFn(Client) -> Option<T>,
+) -> Result<Vec<(u64, Option<T>)>, Error> {
+    let list = cluster.member_list(MemberListRequest::default()).await?;
+    let cluster_id = list.header.unwrap_or_default().cluster_id;
+    let due = list.members.iter().filter(|it| is_due(it));
+    let answers = due.map(async |member| {
+        let asked = async {
+            ask(reach(cluster, member, cluster_id, Proof::Alive)
+                .await
+                .ok()?)
+            .await
+        };
+        (member.id, timeout(limit, asked).await.ok().flatten())
+    });
+    Ok(join_all(answers).await)
 }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use quoin_client::proto::etcdserverpb::{Member, MemberListRequest, StatusResponse};
+use quoin_client::proto::etcdserverpb::{Member, StatusResponse};
 use quoin_client::{Client, Error};
-use tokio::time::timeout;
 
 use crate::metrics::Metrics;
-use crate::one_member::{self, Proof};
+use crate::one_member;
 
 /// One member's answer.
 #[derive(Debug)]
@@ -51,23 +49,15 @@ impl Usage {
         known_id: u64,
         limit: Duration,
     ) -> Result<Vec<Self>, Error> {
-        let list = client.member_list(MemberListRequest::default()).await?;
-        let cluster_id = list.header.unwrap_or_default().cluster_id;
-        let is_due = |it: &&Member| it.id != known_id && !it.client_urls.is_empty();
-        let ask = async |member| {
-            let alone = one_member::reach(client, member, cluster_id, Proof::Alive).await;
-            Self::ask(&alone.ok()?).await.ok()
-        };
-        let others = list.members.iter().filter(is_due);
-        let answers = others.map(async |member| (member, timeout(limit, ask(member)).await));
+        let is_due = |it: &Member| it.id != known_id && !it.client_urls.is_empty();
+        let ask = async |member| Self::ask(&member).await.ok();
         let mut usages = Vec::new();
-        for (member, answer) in join_all(answers).await {
+        for (id, answer) in one_member::ask_each(client, is_due, limit, ask).await? {
             match answer {
-                Ok(Some(usage)) if usage.member_id() == member.id => usages.push(usage),
+                Some(usage) if usage.member_id() == id => usages.push(usage),
                 _ => crate::complain(&format!(
-                    "Member {:x} does not answer at its client URLs, so its quota and its volumes \
-                     are unchecked.",
-                    member.id
+                    "Member {id:x} does not answer at its client URLs, so its quota and its \
+                     volumes are unchecked."
                 )),
             }
         }

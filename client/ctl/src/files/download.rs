@@ -65,7 +65,12 @@ pub(crate) async fn save(
     let path = Path::new(path);
     if stream_target::is_stream(path) {
         let out = stream_target::open(path).map_err(|error| file(path, &error))?;
-        return download(flags, &client, endpoint, path, &out, key).await;
+        let may_be_stale = !confirm_current(flags, &client).await?;
+        let version = download(&client, endpoint, path, &out, key).await?;
+        return Ok(Saved {
+            version,
+            may_be_stale,
+        });
     }
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
@@ -73,10 +78,11 @@ pub(crate) async fn save(
     let unfinished = Unfinished::new(&part);
     let name = json!(part.display().to_string());
     log::json("created temporary db file", &[("path", name)]);
+    let may_be_stale = !confirm_current(flags, &client).await?;
     let limit = flags.global_duration("command-timeout")?;
     let series = series_file.map(|earlier| Series::begin(&client, Path::new(earlier), limit));
     let series = OptionFuture::from(series).await;
-    let saved = download(flags, &client, endpoint, &part, &out, key).await?;
+    let version = download(&client, endpoint, &part, &out, key).await?;
     let label = Path::new(".").join(path).with_added_extension("series");
     if series.is_some() {
         // It describes the file that is about to be replaced.
@@ -95,7 +101,10 @@ pub(crate) async fn save(
         }
     }
     log::json("saved", &[("path", json!(path.display().to_string()))]);
-    Ok(saved)
+    Ok(Saved {
+        version,
+        may_be_stale,
+    })
 }
 
 /// Whether the member is known to have every write that was acknowledged before; warns if not. It
@@ -192,15 +201,14 @@ fn may_lag(status: &MoveStatusResponse) -> bool {
     )
 }
 
+/// Answers the version that the server names.
 async fn download(
-    flags: Flags<'_>,
     client: &Client,
     endpoint: &str,
     part: &Path,
     target: &File,
     key: Option<KeyFile>,
-) -> Result<Saved, Failure> {
-    let may_be_stale = !confirm_current(flags, client).await?;
+) -> Result<String, Failure> {
     let started = Instant::now();
     let mut snapshot = client.snapshot().await.map_err(stream)?;
     log::json("opened snapshot stream; downloading", &[]);
@@ -240,10 +248,7 @@ async fn download(
             ("etcd-version", json!(version)),
         ],
     );
-    Ok(Saved {
-        version,
-        may_be_stale,
-    })
+    Ok(version)
 }
 
 /// What was written, and the last bytes of it, which may be the hash.

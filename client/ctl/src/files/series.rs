@@ -9,7 +9,6 @@ use std::{fs::File, path::Path, time::Duration};
 
 use quoin_base::atomic_file;
 use quoin_client::Client;
-use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{HistoryPoint, Relation};
 
 const FILE_BYTES_MAX: u64 = 256;
@@ -26,8 +25,6 @@ impl Series {
     /// otherwise a new one. `None` if the cluster does not name its history.
     pub(super) async fn begin(client: &Client, earlier: &Path, limit: Duration) -> Option<Self> {
         let earlier = Self::read(earlier);
-        // This waits for a member that is down, as the download would.
-        let _ = client.status(StatusRequest {}).await;
         let (relation, point) = locate(client, earlier.map(|it| it.point), limit).await?;
         let continued = earlier.filter(|_| relation == Relation::Ancestor);
         let id = continued.map_or_else(|| RandomState::new().hash_one(()), |it| it.id);

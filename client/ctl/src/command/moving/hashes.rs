@@ -5,35 +5,29 @@
 
 use futures_util::future::join_all;
 use quoin_client::Client;
-use quoin_client::proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
+use quoin_client::proto::etcdserverpb::{HashKvRequest, StatusRequest};
 use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
-use tokio::time::timeout;
 
 use super::members::MEMBER_TIMEOUT;
-use crate::one_member::{self, Proof};
+use crate::one_member;
 
 /// A compaction between two members' hashes makes them incomparable.
 const ATTEMPTS_MAX: usize = 3;
 
 /// An obstacle unless most members that answer have the leader's hash. Warns if none is compared.
 pub(super) async fn obstacle(client: &Client) -> Option<Finding> {
-    let list = client
-        .member_list(MemberListRequest::default())
-        .await
-        .ok()?;
-    if list.members.len() == 1 {
-        return None;
-    }
-    let cluster_id = list.header.unwrap_or_default().cluster_id;
-    let reach = async |member| {
-        let alone = one_member::reach(client, member, cluster_id, Proof::Alive).await;
-        let alone = alone.ok()?;
-        let status = alone.status(StatusRequest {}).await.ok()?;
-        Some((alone, status.leader, status.header?.revision))
+    let ask = async |member: Client| {
+        let status = member.status(StatusRequest {}).await.ok()?;
+        Some((member, status.leader, status.header?.revision))
     };
     for _ in 0..ATTEMPTS_MAX {
-        let members = (list.members.iter()).map(|it| timeout(MEMBER_TIMEOUT, reach(it)));
-        let members = Vec::from_iter(join_all(members).await.into_iter().flatten().flatten());
+        let Ok(members) = one_member::ask_each(client, |_| true, MEMBER_TIMEOUT, ask).await else {
+            continue;
+        };
+        if members.len() == 1 {
+            return None;
+        }
+        let members = Vec::from_iter(members.into_iter().filter_map(|it| it.1));
         let revision = members.iter().map(|it| it.2).min().unwrap_or(0);
         let hashes = members.iter().map(async |(member, leader, _)| {
             let hash = member.hash_kv(HashKvRequest { revision }).await.ok()?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
 
+use crate::failure::describe;
 use crate::usage::Usage;
 
 /// As in the leader's check of itself.
@@ -15,9 +16,15 @@ const QUOTA_PERCENT_MAX: i64 = 90;
 /// A member that is down must not hold up a cutover or a rollback for longer.
 pub(super) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// If the cluster does not answer here, the verb says why.
+/// Warns if no member is checked.
 pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
     let members = Usage::of_all(client, MEMBER_TIMEOUT).await;
+    if let Err(error) = &members {
+        let reason = describe(error);
+        crate::complain(&format!(
+            "The members' quotas and volumes are unchecked: {reason}"
+        ));
+    }
     Vec::from_iter(members.into_iter().flatten().filter_map(|member| {
         Some(Finding {
             kind: Kind::Obstacle.into(),
