@@ -1,8 +1,8 @@
-//! A crash has left a member's CORRUPT alarm in the log, but no quarantine on its disk.
+//! A member has its CORRUPT alarm in the log, but no quarantine on its disk.
 
 use std::fs;
 
-use quoin_tests::cluster::Cluster;
+use quoin_tests::{cluster::Cluster, wait};
 
 use crate::digest::{
     MARK, flip_stored_bit, member_id, repair, start_marked, wait_alarms, wait_quarantined,
@@ -27,24 +27,36 @@ async fn with_left_alarm() -> (Cluster, usize, u64) {
 }
 
 #[tokio::test]
-async fn a_sound_member_clears_its_alarm_by_itself() {
-    let (mut cluster, follower, _) = with_left_alarm().await;
-    cluster.start_member(follower).unwrap();
-    wait_alarms(&cluster, (follower + 1) % 3, &[]).await;
-    assert_eq!(get(&cluster, follower, "mark").await.as_deref(), Some(MARK));
+async fn the_alarm_alone_puts_a_member_in_quarantine_for_good() {
+    let (mut cluster, wrong, id) = with_left_alarm().await;
+    let (other, third) = ((wrong + 1) % 3, (wrong + 2) % 3);
+    flip_stored_bit(&cluster, wrong, true);
+    // No majority could outvote it again.
+    cluster.terminate(third).await.unwrap();
+    cluster.start_member(wrong).unwrap();
+    wait_quarantined(&cluster, wrong).await;
+    let file = (cluster.member(wrong).unwrap().data).join("member/quarantine.json");
+    let written = wait::until("the file", wait::DEADLINE, async || file.metadata());
+    written.await.unwrap();
+    cluster.wait_member_ready(other).await.unwrap();
+    repair(&cluster, id).unwrap();
+    assert_eq!(get(&cluster, wrong, "mark").await.as_deref(), Some(MARK));
+    wait_alarms(&cluster, other, &[]).await;
 }
 
 #[tokio::test]
-async fn a_member_whose_data_is_unreadable_or_differs_enters_quarantine() {
-    for is_readable in [false, true] {
-        let (mut cluster, follower, id) = with_left_alarm().await;
-        let other = (follower + 1) % 3;
-        flip_stored_bit(&cluster, follower, is_readable);
-        cluster.start_member(follower).unwrap();
-        wait_quarantined(&cluster, follower).await;
-        wait_alarms(&cluster, other, &[id]).await;
-        repair(&cluster, id).unwrap();
-        assert_eq!(get(&cluster, follower, "mark").await.as_deref(), Some(MARK));
-        wait_alarms(&cluster, other, &[]).await;
-    }
+async fn a_member_with_unreadable_data_and_only_its_alarm_is_repaired() {
+    let (mut cluster, damaged, id) = with_left_alarm().await;
+    flip_stored_bit(&cluster, damaged, false);
+    cluster.start_member(damaged).unwrap();
+    wait_quarantined(&cluster, damaged).await;
+    cluster.wait_leader().await.unwrap();
+    repair(&cluster, id).unwrap();
+    assert_eq!(get(&cluster, damaged, "mark").await.as_deref(), Some(MARK));
+    // The checkpoint has the alarm, and only the log its end.
+    cluster.kill(damaged).unwrap();
+    cluster.start_member(damaged).unwrap();
+    cluster.wait_member_ready(damaged).await.unwrap();
+    wait_alarms(&cluster, damaged, &[]).await;
+    assert_eq!(get(&cluster, damaged, "mark").await.as_deref(), Some(MARK));
 }

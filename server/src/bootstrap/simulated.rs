@@ -88,7 +88,7 @@ impl Ground {
     pub fn force(self) -> Result<(), StartError> {
         let identity = identity(&self.raft);
         let (backend, _pump) = open(&self.config, &identity, self.backend, self.limits)?;
-        let stores = stores::stand_on(&self.config, backend)?;
+        let stores = stores::stand_on(&self.config, backend, identity.member_id)?;
         forced::leave_alone(&identity, &self.log, &stores).map(drop)
     }
 }
@@ -181,7 +181,7 @@ impl SimulatedMember {
         let identity = identity(&raft);
         let (backend, pump) = open(&config, &identity, backend, limits)?;
         tokio::spawn(pump.run());
-        let stores = stores::stand_on(&config, backend)?;
+        let stores = stores::stand_on(&config, backend, identity.member_id)?;
         if log.is_new() && stores.backend.recovered().applied.is_some() {
             let path = config.wal_directory.display().to_string();
             return Err(StartError::LogMissing { path });
@@ -304,6 +304,14 @@ impl SimulatedMember {
     #[must_use]
     pub fn is_quarantined(&self) -> bool {
         self.stores.quarantine.is_active()
+    }
+
+    /// Runs `member repair` for it.
+    ///
+    /// # Errors
+    /// Those of the command.
+    pub async fn repair(&self) -> Result<(), tonic::Status> {
+        self.router.repair().run(false).await.map(drop)
     }
 
     /// Why its process would have to end, other than Raft's reasons.

@@ -61,7 +61,7 @@ pub(super) fn open(
         .map_err(|error| error.with_advice(&directory))?;
     backend.note_log_directory(&config.wal_directory);
     // Rebuilding the stores reads key rows, and the values of leased keys.
-    let stores = stand_on(config, backend.clone());
+    let stores = stand_on(config, backend.clone(), identity.member_id);
     let stores = stores.map_err(|error| or_damage(config, &backend, error))?;
     stores.agreement.keep_in(&config.member_directory());
     Ok(stores)
@@ -182,7 +182,11 @@ pub(super) fn check_no_orphan(config: &ServerConfig) -> Result<(), StartError> {
 }
 
 /// Rebuilds what stands on an open backend.
-pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores, StartError> {
+pub(super) fn stand_on(
+    config: &ServerConfig,
+    backend: Backend,
+    member_id: u64,
+) -> Result<Stores, StartError> {
     let store = Store::open(backend.clone())?;
     let leases = lease::Config {
         ttl_seconds_min: lease_ttl_min(config),
@@ -192,10 +196,10 @@ pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores
         ..lease::Config::new(config.election_timeout)
     };
     let auth = AuthStore::configured(config)?;
-    Ok(Stores {
-        state: State::open(backend, store, leases, auth).map_err(StartError::SmallState)?,
-        quarantine: Quarantine::open(&config.member_directory())?,
-    })
+    let state = State::open(backend, store, leases, auth).map_err(StartError::SmallState)?;
+    let quarantine = Quarantine::open(&config.member_directory())?;
+    quarantine.presume(state.alarms.quarantined_since(member_id));
+    Ok(Stores { state, quarantine })
 }
 
 fn size(bytes: u64) -> usize {

@@ -23,7 +23,7 @@ pub(crate) use grpc::meter::{Buffered, Meter};
 pub(crate) use handlers::auth::AuthService;
 pub(crate) use handlers::enrolment::EnrolmentService;
 pub(crate) use handlers::quoin::Top;
-pub(crate) use handlers::repair::{RepairService, UNATTENDED_PAUSES};
+pub(crate) use handlers::repair::RepairService;
 pub(crate) use handlers::snapshot::SNAPSHOTS_MAX;
 pub(crate) use handlers::validate::peer_urls as valid_peer_urls;
 pub(crate) use leader::calls::{LeaderCall, LeaderCalls};

@@ -137,7 +137,7 @@ impl Router {
                 context.moving.clone(),
             )),
             defrag_calls,
-            repair: RepairService::spawn(context.clone()),
+            repair: Arc::new(RepairService::new(context.clone())),
             quoin: Arc::new(QuoinService {
                 context: context.clone(),
                 top,

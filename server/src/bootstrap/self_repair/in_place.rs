@@ -1,15 +1,18 @@
 //! Runs `member repair` for a member that is in quarantine because it cannot read its own data.
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::SourceKind;
-use quoin_base::{blocking, config::ServerConfig};
+use quoin_base::{backoff::Backoff, blocking, config::ServerConfig};
 use tokio::time::sleep;
 
 use super::damage::Cause;
 use super::record::{Phase, Record};
-use crate::service::{Context, RepairService, UNATTENDED_PAUSES};
+use crate::service::{Context, RepairService};
+
+/// Each attempt may copy the whole state.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// Also exports the time of the last repair of either kind.
 pub(crate) fn spawn(config: Arc<ServerConfig>, context: Context, service: Arc<RepairService>) {
@@ -32,7 +35,7 @@ pub(crate) fn spawn(config: Arc<ServerConfig>, context: Context, service: Arc<Re
         .tasks
         .clone()
         .spawn_until_stopped("self-repair", async move {
-            let mut pauses = UNATTENDED_PAUSES;
+            let mut pauses = PAUSES;
             loop {
                 sleep(pauses.next_pause()).await;
                 match repair(&config, &context, &service, &last).await {

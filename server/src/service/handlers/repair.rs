@@ -4,13 +4,9 @@
 //! quarantine once its digest and the leader's are equal behind an entry that it has
 //! applied to the new state, and, if that was what differed, their hashes of what is
 //! stored: that the state came from the leader is not taken for proof.
-//!
-//! The quarantine is a file and its alarm is in the log, so a crash can leave the alarm alone. The
-//! member then checks itself in the same way, without being asked.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use quoin_base::backoff::Backoff;
 use quoin_proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::{StateHashBegin, command::Request as CommandRequest},
@@ -30,10 +26,6 @@ const VERIFY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest time for hashing everything that is stored, here and on the leader.
 const HASH_PATIENCE: Duration = Duration::from_secs(600);
 
-/// Between attempts that nobody has asked for. Each may copy or hash the whole state.
-pub(crate) const UNATTENDED_PAUSES: Backoff =
-    Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
-
 /// Care of this member's state.
 #[derive(Debug)]
 pub(crate) struct RepairService {
@@ -44,41 +36,10 @@ pub(crate) struct RepairService {
 }
 
 impl RepairService {
-    /// The service over `context`, with its task.
-    pub(crate) fn spawn(context: Context) -> Arc<Self> {
-        let (tasks, turn) = (context.tasks.clone(), Mutex::default());
-        let service = Arc::new(Self { context, turn });
-        let watching = Arc::clone(&service);
-        tasks.spawn_until_stopped("left-alarm", async move { watching.watch_alarm().await });
-        service
-    }
-
-    /// Ends each alarm that this member has outside a quarantine, or begins the quarantine.
-    async fn watch_alarm(&self) {
-        let mut pauses = UNATTENDED_PAUSES;
-        loop {
-            tokio::time::sleep(pauses.next_pause()).await;
-            // A member that replays its log meets alarms that have ended since.
-            if !self.is_alarm_left() || self.context.linearize().await.is_err() {
-                pauses.reset();
-                continue;
-            }
-            let _turn = self.turn.lock().await;
-            if self.is_alarm_left()
-                && let Err(status) = self.finish_earlier().await
-            {
-                let reason = status.message();
-                tracing::warn!(reason, "cannot clear the alarm CORRUPT of this member");
-            }
-        }
-    }
-
-    /// With known damage the duty that compares states decides whether the member can be spared.
-    fn is_alarm_left(&self) -> bool {
-        let context = &self.context;
-        (context.alarms.quarantined_since(context.member_id)).is_some()
-            && !context.quarantine.is_active()
-            && context.store.damage().is_none()
+    /// The service over `context`.
+    pub(crate) fn new(context: Context) -> Self {
+        let turn = Mutex::default();
+        Self { context, turn }
     }
 
     /// Repairs this member. If it `is_unattended`, it replaces no state that only differs.
@@ -86,9 +47,7 @@ impl RepairService {
         let context = &self.context;
         let turn = self.turn.try_lock();
         let _turn = turn.map_err(|_| status::not_replaced(&ReplaceError::InProgress))?;
-        let Some(divergence) = context.quarantine.divergence() else {
-            return self.finish_earlier().await;
-        };
+        let divergence = (context.quarantine.divergence()).ok_or_else(status::nothing_to_repair)?;
         if is_unattended && !divergence.is_unreadable {
             return Err(status::quarantined(Some(divergence)));
         }
@@ -197,70 +156,23 @@ impl RepairService {
         compared.map_err(|_| status::repaired_state_not_compared(installed))?
     }
 
-    /// Serves again, and says so through the log.
+    /// Clears the alarm, and then serves again. An alarm that is left would begin a quarantine.
     async fn release(&self) -> Result<(), Status> {
-        let quarantine = self.context.quarantine.clone();
+        let (context, quarantine) = (&self.context, self.context.quarantine.clone());
+        let _turn = context.quarantine.alarm_turn().lock().await;
+        let member_id = context.header.member_id;
+        // An alarm that an operator has raised for the whole cluster stays.
+        if context.alarms.quarantined_since(member_id).is_some() {
+            let clear = AlarmRequest {
+                action: AlarmAction::Deactivate as i32,
+                member_id,
+                alarm: AlarmType::Corrupt as i32,
+            };
+            context.propose(CommandRequest::Alarm(clear)).await?;
+        }
         let left = tokio::task::spawn_blocking(move || quarantine.leave()).await;
         left.map_err(|error| status::internal(&error))?
-            .map_err(|error| status::internal(&error))?;
-        self.clear_alarm().await
-    }
-
-    async fn clear_alarm(&self) -> Result<(), Status> {
-        let context = &self.context;
-        let member_id = context.header.member_id;
-        if context.alarms.quarantined_since(member_id).is_none() {
-            // None, or one that an operator raised for the whole cluster.
-            return Ok(());
-        }
-        let clear = AlarmRequest {
-            action: AlarmAction::Deactivate as i32,
-            member_id,
-            alarm: AlarmType::Corrupt as i32,
-        };
-        context.propose(CommandRequest::Alarm(clear)).await?;
-        Ok(())
-    }
-
-    /// The alarm is there and the quarantine is not: the last step of a repair had failed,
-    /// or the member ended before it had noted that its state is damaged or differs.
-    async fn finish_earlier(&self) -> Result<RepairResponse, Status> {
-        let context = &self.context;
-        let since = context.alarms.quarantined_since(context.header.member_id);
-        let differed_index = since.ok_or_else(status::nothing_to_repair)?;
-        self.step_down().await?;
-        let installed_index = context.node.status().applied_index;
-        let verified_index = self.verify(installed_index).await?;
-        tokio::select! {
-            biased;
-            // What cannot be read has no hash, and leads back into quarantine.
-            () = context.quarantine.active() => {
-                return Err(status::quarantined(context.quarantine.divergence()));
-            }
-            verified = self.verify_stored(installed_index) => verified?,
-        }
-        // The comparison may have begun a quarantine just now, which only a new state ends.
-        context.check_sound()?;
-        self.clear_alarm().await?;
-        tracing::info!("state of this member is equal to the leader's; its alarm is cleared");
-        Ok(RepairResponse {
-            header: Some(context.current_header()),
-            differed_index,
-            installed_index,
-            verified_index,
-        })
-    }
-
-    /// A leader would compare with itself. It does so only if no other voter is free of the alarm.
-    async fn step_down(&self) -> Result<(), Status> {
-        let (context, node) = (&self.context, &self.context.node);
-        if node.status().leader != Some(context.member_id)
-            || (node.voters().iter()).all(|id| context.alarms.is_corrupt(*id))
-        {
-            return Ok(());
-        }
-        let handed = node.transfer_leadership(None, context.limits.timeout).await;
-        handed.map_err(|_| status::not_replaced(&ReplaceError::Leads))
+            .map_err(|error| status::internal(&error))
     }
 }
 

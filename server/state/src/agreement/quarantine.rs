@@ -3,6 +3,10 @@
 //! The fact is in a file of its own, written before anything else is done about
 //! it: the state that would otherwise hold it is the one that cannot be trusted.
 //! Bytes: docs/formats/quarantine.md.
+//!
+//! A member that was outvoted while it was down, or crashed before it wrote the file, has only its
+//! alarm. Its log may go on to clear that alarm, so the quarantine is *presumed*, in memory, until
+//! the member has caught up.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,6 +51,8 @@ struct Inner {
     path: PathBuf,
     /// The same as `divergence`, for checks on every request.
     is_active: AtomicBool,
+    /// See [`Quarantine::presume`].
+    is_presumed: AtomicBool,
     /// See [`Quarantine::had_epochs`].
     had_epochs: AtomicBool,
     /// See [`Quarantine::remembers_damage`].
@@ -54,6 +60,8 @@ struct Inner {
     divergence: watch::Sender<Option<Divergence>>,
     /// Held for a change on disk and in memory: the two say the same.
     turn: Mutex<()>,
+    /// See [`Quarantine::alarm_turn`].
+    alarm_turn: tokio::sync::Mutex<()>,
 }
 
 /// Why it cannot be said whether a member is in quarantine.
@@ -111,7 +119,9 @@ impl Quarantine {
                 divergence: watch::Sender::new(divergence),
                 had_epochs: AtomicBool::new(had_epochs == Some(true)),
                 remembers_damage: directory.join(DAMAGE_FILE_NAME).exists().into(),
+                is_presumed: AtomicBool::new(false),
                 turn: Mutex::new(()),
+                alarm_turn: tokio::sync::Mutex::new(()),
             }),
         })
     }
@@ -169,6 +179,44 @@ impl Quarantine {
         let _ = divergence.wait_for(Option::is_some).await;
     }
 
+    /// Held by a repair from clearing the alarm until the quarantine has ended, and by whoever
+    /// makes one of the two follow the other.
+    pub fn alarm_turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.inner.alarm_turn
+    }
+
+    /// Whether the quarantine rests on the member's alarm alone.
+    pub fn is_presumed(&self) -> bool {
+        self.inner.is_presumed.load(Ordering::Acquire)
+    }
+
+    /// Begins a quarantine in memory if the member has an alarm `since` a log index, or ends such a
+    /// one if it has none. Changes no quarantine that was entered, and never waits for the disk.
+    pub fn presume(&self, since: Option<u64>) {
+        let Some(_turn) = self.inner.turn.try_lock() else {
+            return;
+        };
+        if self.is_active() != self.is_presumed() || self.is_active() == since.is_some() {
+            return;
+        }
+        let divergence = since.map(|index| Divergence {
+            found_index: index,
+            differed_index: index,
+            is_located: true,
+            // The alarm does not tell which comparison has failed, so a repair makes both.
+            is_of_hash: true,
+            is_unreadable: self.remembers_damage(),
+        });
+        self.publish(divergence, divergence.is_some());
+    }
+
+    fn publish(&self, divergence: Option<Divergence>, is_presumed: bool) {
+        let inner = &self.inner;
+        inner.is_presumed.store(is_presumed, Ordering::Release);
+        (inner.is_active).store(divergence.is_some(), Ordering::Release);
+        inner.divergence.send_replace(divergence);
+    }
+
     /// Begins at once in memory, then on disk; or notes more about one that goes
     /// on. Blocks.
     ///
@@ -193,8 +241,7 @@ impl Quarantine {
     }
 
     fn set(&self, divergence: Divergence) -> io::Result<()> {
-        self.inner.is_active.store(true, Ordering::Release);
-        self.inner.divergence.send_replace(Some(divergence));
+        self.publish(Some(divergence), false);
         failpoint!("agreement-quarantine-before-write", |text| Err(
             io::Error::other(text)
         ));
@@ -221,8 +268,7 @@ impl Quarantine {
         ));
         self.remember_damage(false)?;
         atomic_file::remove(&self.inner.path)?;
-        self.inner.is_active.store(false, Ordering::Release);
-        self.inner.divergence.send_replace(None);
+        self.publish(None, false);
         Ok(())
     }
 }
@@ -292,6 +338,21 @@ mod tests {
         assert!(!restarted.is_active());
         let restarted = Quarantine::open(directory.path()).unwrap();
         assert_eq!(restarted.divergence(), None);
+    }
+
+    #[test]
+    fn the_end_of_an_alarm_ends_only_a_presumed_quarantine() {
+        let directory = tempfile::tempdir().unwrap();
+        let quarantine = Quarantine::open(directory.path()).unwrap();
+        quarantine.presume(Some(7));
+        let divergence = quarantine.divergence().unwrap();
+        assert!(quarantine.is_active() && !Quarantine::open(directory.path()).unwrap().is_active());
+        quarantine.presume(None);
+        assert!(!quarantine.is_active() && !quarantine.is_presumed());
+        quarantine.presume(Some(7));
+        quarantine.enter(divergence).unwrap();
+        quarantine.presume(None);
+        assert!(quarantine.is_active() && !quarantine.is_presumed());
     }
 
     #[test]

@@ -25,6 +25,7 @@ use super::network::Network;
 use super::oracle::{Eye, content};
 use super::process;
 use super::random::Random;
+use super::record::Record;
 use super::seat::{Applying, Seat};
 use super::stepped::SteppedRuntime;
 use super::surroundings::Surroundings;
@@ -54,6 +55,8 @@ pub(super) struct SimulatedMember {
     /// It starts with `--force-new-cluster`.
     pub(super) is_forced: bool,
     dies_at: Option<u64>,
+    /// A read of its state has failed on its dying disk, which is a reason for a quarantine.
+    has_misread: bool,
     /// Why it did not start.
     failed: Option<StopReason>,
     /// While it runs.
@@ -83,6 +86,18 @@ struct Process {
     /// The last entry of its log that was compared.
     compared: Option<LogId>,
     led: u64,
+    /// The operator repairs it whenever it is in quarantine.
+    is_cared_for: bool,
+}
+
+/// The operator, who answers each quarantine with `member repair`.
+async fn care_for(id: u64, running: Arc<Running>, record: Record) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        if running.is_quarantined() && running.repair().await.is_ok() {
+            record.note("repaired", &[id]);
+        }
+    }
 }
 
 /// How the cluster knows a member.
@@ -125,6 +140,7 @@ impl SimulatedMember {
             wall_offset: 0,
             is_forced: false,
             dies_at: None,
+            has_misread: false,
             failed: None,
             process: None,
             seat: None,
@@ -253,6 +269,7 @@ impl SimulatedMember {
             runtime,
             compared: None,
             led: 0,
+            is_cared_for: false,
         })
     }
 
@@ -487,6 +504,8 @@ impl SimulatedMember {
 
     /// Shows the oracle what is new in its log and whether it leads.
     pub(super) fn look(&mut self) {
+        let has_damage = (self.running()).is_some_and(|it| it.store().damage().is_some());
+        self.has_misread |= has_damage && self.has_dead_disk();
         let (id, around) = (self.id, &self.around);
         let Some(process) = &mut self.process else {
             return;
@@ -499,10 +518,13 @@ impl SimulatedMember {
             compare(id, around, running, &process.log);
             process.compared = last;
         }
-        if running.is_quarantined() {
+        if running.is_quarantined() && !self.has_misread {
             around
                 .record
                 .violated(|| format!("member {id} holds its own state to be wrong"));
+        } else if running.is_quarantined() && !std::mem::replace(&mut process.is_cared_for, true) {
+            let caring = care_for(id, Arc::clone(running), around.record.clone());
+            process.runtime.handle().spawn(caring);
         }
         let leadership = *running.node().watch_leader().borrow();
         if leadership.is_leader && leadership.term != process.led {

@@ -4,12 +4,6 @@
 //! after its start, so that one that parted while it was down, or whose state was
 //! changed meanwhile, is not found only with the next write. So it does after a snapshot, to have
 //! its copy confirmed. What members find is worked out in [`quoin_state::agreement`].
-//!
-//! A member that has diverged takes itself out, step by step, each tried again
-//! until it is done: it refuses clients and notes that on disk, no longer stands
-//! for election, hands leadership over, looks up where it parted, and raises its
-//! alarm. A quorum that agrees goes on. So does a member that cannot read what it has
-//! stored, as long as another one leads in its place.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -20,15 +14,16 @@ use quoin_proto::{
     quoinpb::{DigestBegin, Quarantine as QuarantineCommand, command::Request},
 };
 use quoin_state::{
-    agreement::{Divergence, Finding, Parting, Quarantine, Subject, Vote},
+    agreement::{Divergence, Finding, Subject, Vote},
     proposal::ProposalError,
     replica::{Phases, Replica, TaskResult},
 };
-use quoin_store::mvcc;
 use tokio::{
     sync::Notify,
     time::{Instant, MissedTickBehavior},
 };
+
+mod quarantine;
 
 use super::hashing::{HashChecks, Hashing};
 
@@ -111,6 +106,10 @@ impl AgreementDuty {
             self.node.keep_leadership(self.alarms.is_tied());
             // In quarantine too: no view waits for ever, and a repair compares hashes.
             self.hashing.lock().hash_pinned(&self.agreement);
+            self.heed_alarm().await;
+            if self.quarantine.is_presumed() {
+                continue;
+            }
             if self.quarantine.is_active() {
                 self.save_dispute().await;
                 self.isolate().await;
@@ -362,102 +361,6 @@ impl AgreementDuty {
         }
     }
 
-    /// Takes this member out of service for what it cannot read, if it can be spared.
-    async fn see_to_damage(&self, damage: &mvcc::Error, is_told: &mut bool) {
-        if !std::mem::replace(is_told, true) {
-            tracing::error!(
-                "local-member-id" = format!("{:x}", self.member_id),
-                %damage,
-                "this member cannot read all that it has stored: check its disk"
-            );
-        }
-        let index = self.node.status().applied_index;
-        if !self.take_leave(index).await {
-            self.remember_damage(true).await;
-            self.withdraw(self.member_id).await;
-            return;
-        }
-        self.enter(Divergence {
-            found_index: index,
-            differed_index: index,
-            is_located: true,
-            is_of_hash: true,
-            is_unreadable: true,
-        })
-        .await;
-        tracing::error!(
-            "local-member-id" = format!("{:x}", self.member_id),
-            "this member stops serving until it is repaired; run 'quoinctl member repair'"
-        );
-        self.isolate().await;
-    }
-
-    async fn remember_damage(&self, is_damaged: bool) {
-        if self.quarantine.remembers_damage() == is_damaged || self.is_writing() {
-            return;
-        }
-        let quarantine = self.quarantine.clone();
-        let written = self.write(move || quarantine.remember_damage(is_damaged));
-        if let Err(error) = written.await {
-            tracing::debug!(%error, "the record of damage has to be changed at the next look");
-        }
-    }
-
-    /// Says through the log that this member goes out of service; false if it is needed.
-    async fn take_leave(&self, index: u64) -> bool {
-        let leads = self.node.status().leader == Some(self.member_id);
-        // Others that are away, wrong themselves or in want of a snapshot cannot serve in
-        // its place; one that takes over can.
-        if leads && let Err(error) = self.node.transfer_leadership(None, self.patience).await {
-            tracing::debug!(%error, "nobody can take over from a member with a damaged state");
-            return false;
-        }
-        if !self.is_led_by_another() {
-            return false;
-        }
-        crate::archive::leave_writers(self).await;
-        let request = QuarantineCommand {
-            member_id: self.member_id,
-            index,
-        };
-        // Through the log first: of members that are damaged at the same time, the last
-        // to say so sees the others out of service, and stays.
-        self.propose(Request::Quarantine(request)).await && self.is_led_by_another()
-    }
-
-    /// Whether another member leads that is not known to be wrong.
-    fn is_led_by_another(&self) -> bool {
-        let leader = self.node.status().leader;
-        leader.is_some_and(|id| id != self.member_id && !self.alarms.is_corrupt(id))
-    }
-
-    /// Takes back that a member is out of service.
-    async fn withdraw(&self, member_id: u64) {
-        if self.alarms.quarantined_since(member_id).is_some() {
-            let clear = AlarmRequest {
-                action: AlarmAction::Deactivate as i32,
-                member_id,
-                alarm: AlarmType::Corrupt as i32,
-            };
-            self.propose(Request::Alarm(clear)).await;
-        }
-    }
-
-    /// Begins the quarantine.
-    async fn enter(&self, divergence: Divergence) {
-        let has_epochs = self.store.read().point().is_some();
-        self.quarantine.note_epochs(has_epochs);
-        self.write_down(move |quarantine| quarantine.enter(divergence))
-            .await;
-    }
-
-    async fn write_down(&self, write: impl FnOnce(Quarantine) -> io::Result<()> + Send + 'static) {
-        let quarantine = self.quarantine.clone();
-        if let Err(error) = self.write(move || write(quarantine)).await {
-            tracing::error!(%error, "the quarantine could not be written down; do not restart");
-        }
-    }
-
     /// Waits for `work`, which goes on alone if the disk takes too long.
     async fn write(
         &self,
@@ -477,69 +380,5 @@ impl AgreementDuty {
     /// What each look repeats waits for this to end, or a hung disk would take all threads.
     fn is_writing(&self) -> bool {
         Arc::strong_count(&self.writes) > 1
-    }
-
-    /// One round of what a member in quarantine has to see to.
-    async fn isolate(&self) {
-        self.node.set_standing(false);
-        if self.node.status().leader == Some(self.member_id) {
-            match self.node.transfer_leadership(None, self.patience).await {
-                Ok(()) => tracing::info!("handed leadership over: the state here is wrong"),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot hand leadership over yet");
-                    return;
-                }
-            }
-        }
-        self.locate().await;
-        let Some(divergence) = self.quarantine.divergence() else {
-            return;
-        };
-        if divergence.is_located && !self.alarms.is_corrupt(self.member_id) {
-            let request = QuarantineCommand {
-                member_id: self.member_id,
-                index: divergence.differed_index,
-            };
-            self.propose(Request::Quarantine(request)).await;
-        }
-    }
-
-    /// Looks up where the state parted from the leader's, and says so.
-    async fn locate(&self) {
-        let Some(found) = self
-            .quarantine
-            .divergence()
-            .filter(|found| !found.is_located && !self.is_writing())
-        else {
-            return;
-        };
-        let theirs = match self.leaders_ring().await {
-            Ok(ring) => ring,
-            Err(reason) => {
-                tracing::debug!(%reason, "cannot ask where states parted yet");
-                return;
-            }
-        };
-        let parting = self.agreement.ring().parting(&theirs);
-        let (differed_index, is_exact) = match parting {
-            Some(Parting::At(index)) => (index, true),
-            Some(Parting::AtOrBefore(index)) => (index.min(found.found_index), false),
-            Some(Parting::Nowhere(_)) | None => (found.found_index, false),
-        };
-        tracing::error!(
-            "local-member-id" = format!("{:x}", self.member_id),
-            "found-index" = found.found_index,
-            "differed-index" = differed_index,
-            "is-exact" = is_exact,
-            "state of this member differs from the quorum's; it stops serving until it is repaired"
-        );
-        let located = Divergence {
-            differed_index,
-            is_located: true,
-            ..found
-        };
-        // A repair may have ended it meanwhile.
-        self.write_down(move |quarantine| quarantine.refine(found, located))
-            .await;
     }
 }
