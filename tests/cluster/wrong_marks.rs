@@ -126,6 +126,39 @@ async fn a_clock_that_is_behind_after_a_crash_does_not_backdate_the_last_write()
     assert!(dated > now() - 300_000, "{dated}");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_time_that_occurred_twice_is_refused_under_steady_writes() {
+    let mut cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let write_for = async |cluster: &Cluster, seconds: u64| {
+        for _ in 0..seconds * 4 {
+            put(cluster, 0, "key", "value").await;
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+    };
+    let (began, before) = (now(), put(&cluster, 0, "key", "value").await);
+    write_for(&cluster, 5).await;
+    let (jumped, after) = (now(), revision(&cluster, 0).await);
+    let control = cluster.control(0).unwrap();
+    control.shift_clock(-12_000_000_000).unwrap();
+    write_for(&cluster, 2).await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    // To the member this is the present.
+    let time = now() - 10_000;
+    let refused = client.revision_at(RevisionAtRequest { time }).await;
+    assert!(refused.unwrap_err().to_string().contains("went back"));
+    write_for(&cluster, 13).await;
+    cluster.kill_all().unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    for time in (began + 2000..jumped - 1000).step_by(500) {
+        let found = client.revision_at(RevisionAtRequest { time }).await;
+        let text = found.unwrap_err().to_string();
+        let named = |revision| text.contains(&format!("is revision {revision} if"));
+        assert!((before..=after).any(named), "{text}");
+    }
+}
+
 /// A single member got a put, two seconds later another, and was stopped.
 #[tokio::test]
 async fn recorded_marks_that_name_their_writes_date_them() {

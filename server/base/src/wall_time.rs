@@ -41,7 +41,23 @@ impl std::fmt::Display for Ambiguous<i64> {
 impl JumpDetector {
     /// Takes the time of a new stamp. After a jump back, returns the time without that jump.
     pub fn observe(&mut self, time: i64) -> Option<i64> {
-        let (instant, last) = self.last.replace((Instant::now(), time))?;
+        let unjumped = self.unjumped(time);
+        self.last = Some((Instant::now(), time));
+        unjumped
+    }
+
+    /// Takes a jump back to `time` for a correction, if the last stamp was clearly ahead of the
+    /// `reference` that another clock gave for it.
+    pub fn excuse(&mut self, time: i64, reference: impl FnOnce() -> i64) {
+        if let (Some(_), Some((_, last))) = (self.unjumped(time), self.last)
+            && last.saturating_sub(reference()) > SKEW_MAX
+        {
+            self.observe(time);
+        }
+    }
+
+    fn unjumped(&self, time: i64) -> Option<i64> {
+        let (instant, last) = self.last?;
         let expected = last.saturating_add(i64::try_from(instant.elapsed().as_millis()).ok()?);
         (expected.saturating_sub(time) > SKEW_MAX).then_some(expected)
     }
@@ -69,9 +85,13 @@ pub fn last_by<P: Copy + Ord>(
     };
     let known = stamps.iter().copied().take_while(|it| it.1 <= time);
     let earlier = known.clone().max_by_key(|it| it.1).unwrap_or(first).0;
-    let runs_back = stamps
-        .iter()
-        .any(|it| it.1 > last_time.saturating_add(SKEW_MAX));
+    // The clock has jumped back across `time`, or has not yet made up for a jump before it.
+    let mut peak = i64::MIN;
+    let is_crossed = stamps.iter().any(|it| {
+        peak = peak.max(it.1);
+        (it.1..peak).contains(&time) && peak.saturating_sub(it.1) > SKEW_MAX
+    });
+    let runs_back = is_crossed || peak > last_time.saturating_add(SKEW_MAX);
     if runs_back && earlier != later {
         return Err(Ambiguous { earlier, later });
     }
@@ -116,6 +136,12 @@ mod tests {
         assert_eq!(at(&ahead, 150), Err((1, 2)));
         assert_eq!(at(&ahead, 300), Err((1, 3)));
         assert_eq!(at(&ahead, 1000), Ok(Some(4)));
+    }
+
+    #[test]
+    fn a_time_just_before_a_jump_is_refused_once_it_has_occurred_again() {
+        assert_eq!(at(&[60, 95, 100, 61, 95, 110], 96), Err((2, 5)));
+        assert_eq!(at(&[60, 95, 100, 61, 95, 110], 110), Ok(Some(6)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoin_base::wall_time::JumpDetector;
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
-use quoin_state::cluster::{TimeMark, unix_milliseconds};
+use quoin_state::cluster::{Bank, TimeMark, unix_milliseconds};
 use quoin_state::replica::{Phases, Replica, TaskResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -55,12 +55,13 @@ async fn mark(replica: &Replica) -> TaskResult {
     let (cluster, store) = (&replica.cluster, &replica.store);
     // A leader that still replays its log would mark a revision again, perhaps by a wrong clock.
     replica.gate.pass().await?;
-    let last = || cluster.timeline().last_position();
-    let mut marked = last();
-    if marked.is_some_and(|it| it.revision > store.revision()) {
+    if (cluster.last_mark()).is_some_and(|(mark, _)| mark.revision > store.revision()) {
         cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
-        marked = last();
     }
+    let last = cluster.last_mark();
+    let mut marked = last.map(|(mark, _)| mark.position());
+    let (mut last_time, mut bank) =
+        last.map_or((i64::MIN, Bank::default()), |it| (it.0.time, it.1));
     let last_write = || cluster.write_index(store.revision());
     let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
@@ -76,8 +77,15 @@ async fn mark(replica: &Replica) -> TaskResult {
             }
             // Without this mark, a jump during a pause in the writes would leave no trace.
             let before = marked.zip(clock.observe(mark.time));
-            let before = before.map(|(at, time)| TimeMark::new(at, time).attributes(marked_write));
-            let slots = before.into_iter().flatten().chain(mark.attributes(write));
+            let before = before.map(|(at, time)| TimeMark::new(at, time));
+            let old_slots = before.map(|it| it.attributes(bank, marked_write));
+            // Also if the proposal fails, since it may yet be applied.
+            bank = bank.after(before.map_or(last_time, |it| it.time), mark.time);
+            last_time = mark.time;
+            let slots = old_slots
+                .into_iter()
+                .flatten()
+                .chain(mark.attributes(bank, write));
             if propose(replica, slots).await {
                 (marked, marked_write) = (Some(mark.position()), write);
             }

@@ -99,6 +99,12 @@ impl Backlog {
         (self.entries).extend(own.filter(|it| it.is_checked || it.fits(present)));
     }
 
+    /// This member follows, and its clock shows `now`. If that was ahead of the leader's last mark,
+    /// its correction has misdated nothing that it will upload.
+    pub(super) fn follow(&mut self, now: i64, marked_time: impl FnOnce() -> i64) {
+        self.clock.excuse(now, marked_time);
+    }
+
     fn push_checked(&mut self, stamp: Stamp, since: Instant) {
         self.entries.push(Entry {
             stamp,
@@ -226,6 +232,17 @@ mod tests {
         let stamps = observed([(2, 900_000), (3, 5)]).stamps();
         assert_eq!([stamps[0], stamps[2]], [(2, 900_000), (3, 5)].map(stamp));
         assert!(stamps[1] >= stamp((3, 900_000)));
+    }
+
+    #[test]
+    fn a_followers_jump_counts_only_if_it_leaves_the_leaders_time() {
+        for (marked_time, stamps_count) in [(300_000, 1), (900_000, 2)] {
+            let mut backlog = observed([(2, 900_000)]);
+            backlog.trim(Position::of_revision(2));
+            backlog.follow(301_000, || marked_time);
+            backlog.observe(Position::of_revision(3), 302_000);
+            assert_eq!(backlog.stamps().len(), stamps_count);
+        }
     }
 
     #[test]

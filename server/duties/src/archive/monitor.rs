@@ -159,6 +159,10 @@ fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<In
         }
     }
     let mut backlog = archive.backlog.lock();
+    if member.term().is_none() {
+        let marked_time = || member.cluster.last_mark().map_or(i64::MAX, |it| it.0.time);
+        backlog.follow(archive.now(), marked_time);
+    }
     backlog.observe(position, archive.now());
     backlog.trim(mark.archived.unwrap_or_default());
     backlog.oldest()

@@ -4,6 +4,9 @@
 //! travel like the announcements of `features` instead: as attributes under ids that no member
 //! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
 //! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
+//!
+//! A clock that has gone back would overwrite the very marks that show its jump. So there are
+//! several *banks* of rings, and the leader goes on to the next one at each jump.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -12,10 +15,12 @@ use quoin_base::wall_time::{self, Ambiguous};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_store::{backend::TIME_MARK_ID, mvcc::change_set::Position};
 
-use super::Cluster;
+use super::{Cluster, State};
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
+const BANK_SLOTS: u64 = RINGS[0].1 + RINGS[1].1 + RINGS[2].1;
+const BANKS_COUNT: u64 = 4;
 pub(super) const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
@@ -27,6 +32,23 @@ pub struct TimeMark {
     pub index: u64,
     /// The leader's wall clock.
     pub time: i64,
+}
+
+/// One set of rings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Bank(u64);
+
+impl Bank {
+    pub(super) fn of(slot: &MemberAttributes) -> Self {
+        Self((slot.member_id - TIME_MARK_ID) / BANK_SLOTS % BANKS_COUNT)
+    }
+
+    /// The bank for a mark of `time`, if this one has a mark of `last_time` before it.
+    #[must_use]
+    pub fn after(self, last_time: i64, time: i64) -> Self {
+        let has_jumped = last_time.saturating_sub(time) > wall_time::SKEW_MAX;
+        Self((self.0 + u64::from(has_jumped)) % BANKS_COUNT)
+    }
 }
 
 /// The stored marks, in no order. Lookups do not assume that the leaders' clocks ascend.
@@ -59,12 +81,16 @@ impl TimeMark {
 
     /// The attributes that store this mark, one for each ring. By `write_index`, the last write
     /// that it includes, every member can check the revision.
-    pub fn attributes(self, write_index: Option<u64>) -> [MemberAttributes; RINGS.len()] {
+    pub fn attributes(
+        self,
+        bank: Bank,
+        write_index: Option<u64>,
+    ) -> [MemberAttributes; RINGS.len()] {
         let indexes = match write_index {
             Some(write_index) => vec![self.index, write_index],
             None => Vec::from_iter((self.index > 0).then_some(self.index)),
         };
-        let mut next_ring = TIME_MARK_ID;
+        let mut next_ring = TIME_MARK_ID + bank.0 * BANK_SLOTS;
         RINGS.map(|(slot_length, slots_count)| {
             let member_id = next_ring + (self.time / slot_length).unsigned_abs() % slots_count;
             next_ring += slots_count;
@@ -96,16 +122,24 @@ pub(super) fn write_index_of(slot: &MemberAttributes) -> Option<u64> {
     slot.client_urls.get(1)?.parse().ok()
 }
 
+impl State {
+    fn marks(&self) -> impl Iterator<Item = (TimeMark, Bank)> {
+        self.attributes.range(SLOTS).filter_map(|(id, slot)| {
+            let mark = TimeMark::parse(self.corrections.of(*id).unwrap_or(slot))?;
+            Some((mark, Bank::of(slot)))
+        })
+    }
+}
+
 impl Cluster {
     /// The marks that this member has applied.
     pub fn timeline(&self) -> Timeline {
-        let state = self.state.read();
-        let slots = state.attributes.range(SLOTS);
-        Timeline(
-            slots
-                .filter_map(|(id, slot)| TimeMark::parse(state.corrections.of(*id).unwrap_or(slot)))
-                .collect(),
-        )
+        Timeline(self.state.read().marks().map(|(mark, _)| mark).collect())
+    }
+
+    /// The mark that was made last, and where it is.
+    pub fn last_mark(&self) -> Option<(TimeMark, Bank)> {
+        self.state.read().marks().max_by_key(|it| it.0.order())
     }
 }
 
@@ -166,11 +200,6 @@ impl Timeline {
         let lead = last.map_or(0, |mark| mark.time.saturating_sub(time));
         (1..wall_time::ERROR_MAX).contains(&lead).then_some(lead)
     }
-
-    /// The highest position that is marked.
-    pub fn last_position(&self) -> Option<Position> {
-        self.0.iter().map(TimeMark::position).max()
-    }
 }
 
 /// This member's clock, in milliseconds since 1970.
@@ -184,9 +213,10 @@ mod tests {
     use super::*;
 
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
-        let cluster = Cluster::default();
+        let (cluster, mut bank, mut last_time) = (Cluster::default(), Bank::default(), i64::MIN);
         for (revision, time) in marks {
-            let slots = TimeMark::new(Position::of_revision(revision), time).attributes(None);
+            bank = bank.after(std::mem::replace(&mut last_time, time), time);
+            let slots = TimeMark::new(Position::of_revision(revision), time).attributes(bank, None);
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
@@ -206,6 +236,20 @@ mod tests {
         assert_eq!(marks.at(3_400_000), Err(Ambiguous { earlier, later }));
         assert_eq!(marks.first_with(3).unwrap().time, 3_700_000);
         assert_eq!(marks.at(3_705_000).unwrap().unwrap().revision, 3);
+    }
+
+    #[test]
+    fn a_clock_that_passes_its_jump_again_keeps_the_marks_of_both_passes() {
+        // Revision `n` is marked at second `n`, until the clock goes back from 100 to 60.
+        let second = |revision| revision - 40 * i64::from(revision > 100);
+        let marks = timeline((1..200).map(|revision| (revision, second(revision) * 1000)));
+        for earlier in 61..100 {
+            let later = earlier + 40;
+            assert_eq!(marks.at(earlier * 1000), Err(Ambiguous { earlier, later }));
+        }
+        let dated = |second: i64| marks.at(second * 1000).unwrap().unwrap().revision;
+        assert_eq!((dated(59), dated(101)), (59, 141));
+        assert_eq!(marks.first_with(90).unwrap().time, 90_000);
     }
 
     #[test]

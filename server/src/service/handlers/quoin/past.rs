@@ -164,15 +164,17 @@ impl QuoinService {
         }
         context.linearize().await?;
         let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
+        // Also for the present, which this member may take from the clock that went back.
+        let marked = timeline.at(time).map_err(status::ambiguous_time);
         let mark = match (time >= asked, timeline.lead_over(time)) {
             // This member's clock is clearly behind the leader's, and so may be the caller's.
             (true, Some(1000..)) => return Err(status::clock_behind(asked)),
-            (true, None) => Some(TimeMark {
+            (true, None) if marked.is_ok() => Some(TimeMark {
                 revision,
                 index: 0,
                 time,
             }),
-            _ => timeline.at(time).map_err(status::ambiguous_time)?,
+            _ => marked?,
         };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);
         let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
