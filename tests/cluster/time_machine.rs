@@ -385,10 +385,16 @@ async fn a_dry_run_changes_nothing_and_counts_what_the_revert_then_does() {
 }
 
 #[test]
-fn a_local_time_in_a_zone_that_the_machine_lacks_is_refused() {
-    let mut extract = command("archive extract . out.db --to=2026-01-31T14:05");
-    let (status, _, errors) = finish(extract.env("TZ", "Europe/Atlantis"), "");
-    assert!(status != 0 && errors.contains("install tzdata"), "{errors}");
+fn a_local_time_in_a_zone_that_cannot_be_loaded_is_refused() {
+    for (zone, is_refused) in [
+        ("Europe/Atlantis", true),
+        ("IST-2IDT,M3.4.4/26,M10.5.0", true),
+        ("CET-1CEST,M3.5.0,M10.5.0/3", false),
+    ] {
+        let mut extract = command("archive extract . out.db --to=2026-01-31T14:05");
+        let (_, _, errors) = finish(extract.env("TZ", zone), "");
+        assert_eq!(errors.contains("install tzdata"), is_refused, "{errors}");
+    }
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const CLOCK_SKEW_MAX: i64 = 5000;
 const UNKNOWN_FORM: &str = "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, \
     10m or 2d, nor a file that exists";
 
-const UNKNOWN_ZONE: &str = "this machine lacks the time zone that TZ names; install tzdata, or add \
+const UNKNOWN_ZONE: &str = "the time zone in TZ cannot be loaded; install tzdata, or add \
     the offset, as in 2026-01-31T14:05:00+01:00";
 
 #[derive(Debug, PartialEq, Eq)]

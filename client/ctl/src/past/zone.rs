@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use chrono::{Local, NaiveDate, NaiveTime, TimeZone as _};
+
 /// Where chrono looks.
 const DIRECTORIES: [&str; 4] = [
     "/usr/share/zoneinfo",
@@ -13,28 +15,47 @@ const DIRECTORIES: [&str; 4] = [
     "/usr/share/lib/zoneinfo",
 ];
 
-/// False if `TZ` is set to something that is neither a zone's file nor a POSIX rule.
+/// False if `TZ` is set to something that is neither a zone's file nor a POSIX rule in effect.
 pub(super) fn is_known() -> bool {
-    std::env::var("TZ").map_or(true, |zone| is_usable(&zone))
+    let offset = |month| {
+        let day = NaiveDate::from_ymd_opt(2026, month, 15).unwrap_or_default();
+        (Local.offset_from_utc_datetime(&day.and_time(NaiveTime::MIN))).local_minus_utc()
+    };
+    std::env::var("TZ").map_or(true, |zone| is_usable(&zone, [1, 7].map(offset)))
 }
 
-fn is_usable(zone: &str) -> bool {
+/// `offsets` are chrono's in January and July, in seconds east of UTC.
+fn is_usable(zone: &str, offsets: [i32; 2]) -> bool {
     let name = zone.strip_prefix(':').unwrap_or(zone);
     let is_file = |directory| Path::new(directory).join(name).is_file();
+    // chrono rejects some valid rules, which only its offsets show.
+    let is_in_effect = |(standard, has_summer)| {
+        offsets.contains(&standard) && has_summer == (offsets[0] != offsets[1])
+    };
     matches!(name, "" | "localtime" | "UTC" | "Etc/UTC" | "GMT")
         || DIRECTORIES.into_iter().any(is_file)
-        || is_rule(zone)
+        || parse_rule(zone).is_some_and(is_in_effect)
 }
 
-/// A name and an offset, as in `JST-9`. A name for summer time needs its dates behind commas.
-fn is_rule(zone: &str) -> bool {
+/// The standard offset of a rule such as `JST-9`, and whether it goes on to name a summer time.
+fn parse_rule(zone: &str) -> Option<(i32, bool)> {
     let rest = match zone.strip_prefix('<').and_then(|it| it.split_once('>')) {
         Some((_, rest)) => rest,
         None => zone.trim_start_matches(|it: char| it.is_ascii_alphabetic()),
     };
     let summer = rest.trim_start_matches(|it: char| it.is_ascii_digit() || "+-:".contains(it));
-    let (has_name, has_offset) = (zone.len() - rest.len() >= 3, summer.len() < rest.len());
-    has_name && has_offset && (summer.is_empty() || summer.matches(',').count() == 2)
+    let offset = rest.strip_suffix(summer)?;
+    let mut seconds = 0;
+    for (part, unit) in (offset.trim_start_matches(['+', '-']).split(':')).zip([3600, 60, 1]) {
+        seconds += i32::from(part.parse::<u8>().ok()?) * unit;
+    }
+    // POSIX counts westwards.
+    let east = if offset.starts_with('-') {
+        seconds
+    } else {
+        -seconds
+    };
+    Some((east, !summer.is_empty()))
 }
 
 #[cfg(test)]
@@ -42,28 +63,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_is_a_file_or_a_rule() {
-        let path = format!(":{}", std::env::current_exe().unwrap().display());
-        for zone in [
-            "",
-            "UTC",
-            "JST-9",
-            "<+0530>-5:30",
-            "CET-1CEST,M3.5.0,M10.5.0/3",
-            &path,
-        ] {
-            assert!(is_usable(zone), "{zone}");
+    fn a_zone_is_a_file_or_a_rule_that_has_taken_effect() {
+        let (path, utc) = (std::env::current_exe().unwrap(), [0, 0]);
+        for zone in ["", "UTC", "UTC0", &format!(":{}", path.display())] {
+            assert!(is_usable(zone, utc), "{zone}");
         }
-        for zone in [
-            "Europe/Berln",
-            "Etc/GMT+99",
-            ":/missing",
-            "CEST",
-            ":JST-9",
-            "+02:00",
-            "CET-1CEST",
+        for (zone, offsets) in [
+            ("JST-9", [32_400; 2]),
+            ("<+0530>-5:30", [19_800; 2]),
+            ("EST5EDT,M3.2.0,M11.1.0", [-18_000, -14_400]),
+            ("GMT0BST,M3.5.0/1,M10.5.0", [0, 3600]),
         ] {
-            assert!(!is_usable(zone), "{zone}");
+            assert!(is_usable(zone, offsets) && !is_usable(zone, utc), "{zone}");
+        }
+        for zone in ["Europe/Berln", "Etc/GMT+99", ":/missing", "CEST", "+02:00"] {
+            assert!(!is_usable(zone, utc), "{zone}");
         }
     }
 }
