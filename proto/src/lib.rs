@@ -25,6 +25,9 @@ pub const UPGRADE_PENDING_KEY: &str = "quoin-upgrade-pending";
 /// `TERM.NONCE.REVISION` in decimal. It is absent while an upgrade is not finalized.
 pub const POINT_KEY: &str = "quoin-point";
 
+/// The metadata key under which that reply names the log index of the point, in decimal.
+pub const POINT_INDEX_KEY: &str = "quoin-point-index";
+
 /// Reads the value of [`POINT_KEY`].
 #[must_use]
 pub fn parse_point(text: &str) -> Option<quoinapipb::HistoryPoint> {

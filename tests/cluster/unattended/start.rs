@@ -99,6 +99,41 @@ async fn a_series_of_snapshots_ends_with_its_history() {
 }
 
 #[tokio::test]
+async fn a_series_ends_if_only_a_role_is_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("new.db").display().to_string();
+    let series = format!("{file}.series");
+    let save = |cluster: &Cluster| {
+        ctl(
+            cluster,
+            &format!("snapshot save {file} --series-file={series}"),
+        )
+        .unwrap();
+        fs::read_to_string(&series).unwrap()[..16].to_owned()
+    };
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    put(&cluster, 0, "k", "v").await;
+    let (data, old) = (
+        cluster.member(0).unwrap().data.clone(),
+        folder.path().join("old"),
+    );
+    save(&cluster);
+    cluster.process(0).unwrap().pause().unwrap();
+    crate::wrong_data::copy(&data, &old);
+    cluster.process(0).unwrap().resume().unwrap();
+    ctl(&cluster, "role add reader").unwrap();
+    let first = save(&cluster);
+    cluster.kill(0).unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    crate::wrong_data::copy(&old, &data);
+    start(&mut cluster, &[0]).await;
+    assert_ne!(save(&cluster), first);
+    // The series file would describe another snapshot.
+    ctl(&cluster, &format!("snapshot save {file}")).unwrap();
+    assert!(!fs::exists(series).unwrap());
+}
+
+#[tokio::test]
 async fn without_a_quorum_a_snapshot_is_saved_outside_any_series() {
     let folder = tempfile::tempdir().unwrap();
     let (file, series) = (

@@ -50,8 +50,11 @@ impl Client {
         &self,
         point: Option<HistoryPoint>,
     ) -> Result<(Relation, Option<HistoryPoint>), Error> {
-        let (relation, text) = self.check_with(point, quoin_proto::POINT_KEY).await?;
-        Ok((relation, text.as_deref().and_then(quoin_proto::parse_point)))
+        let keys = [quoin_proto::POINT_KEY, quoin_proto::POINT_INDEX_KEY];
+        let (relation, [text, index]) = self.check_with(point, keys).await?;
+        let index = index.and_then(|it| it.parse().ok()).unwrap_or(0);
+        let point = text.as_deref().and_then(quoin_proto::parse_point);
+        Ok((relation, point.map(|it| HistoryPoint { index, ..it })))
     }
 
     /// The timeline and the points up to which a standby has copied its source, also after its
@@ -61,7 +64,7 @@ impl Client {
     /// As [`Self::check_ancestry`].
     #[doc(hidden)]
     pub async fn followed(&self) -> Result<Option<(String, Vec<HistoryPoint>)>, Error> {
-        let (_, text) = self.check_with(None, quoin_proto::FOLLOWED_KEY).await?;
+        let (_, [text]) = self.check_with(None, [quoin_proto::FOLLOWED_KEY]).await?;
         Ok(text.as_deref().and_then(parse_source))
     }
 
@@ -72,22 +75,21 @@ impl Client {
     /// As [`Self::check_ancestry`].
     #[doc(hidden)]
     pub async fn restored_from(&self) -> Result<Vec<(String, Vec<HistoryPoint>)>, Error> {
-        let (_, text) = self.check_with(None, quoin_proto::SOURCES_KEY).await?;
+        let (_, [text]) = self.check_with(None, [quoin_proto::SOURCES_KEY]).await?;
         let sources = text.iter().flat_map(|it| it.split(','));
         Ok(sources.filter_map(parse_source).collect())
     }
 
-    /// The relation of `point`, and the reply's metadata under `key`.
-    async fn check_with(
+    /// The relation of `point`, and the reply's metadata under `keys`.
+    async fn check_with<const N: usize>(
         &self,
         point: Option<HistoryPoint>,
-        key: &'static str,
-    ) -> Result<(Relation, Option<String>), Error> {
+        keys: [&'static str; N],
+    ) -> Result<(Relation, [Option<String>; N]), Error> {
         let check = |channel, request: tonic::Request<AncestryRequest>| async move {
             let reply = AncestryClient::new(channel).check(request).await?;
-            let text = reply.metadata().get(key);
-            let text = text.and_then(|it| it.to_str().ok()).map(str::to_owned);
-            Ok(reply.map(|it| (it.relation(), text)))
+            let texts = keys.map(|key| Some(reply.metadata().get(key)?.to_str().ok()?.to_owned()));
+            Ok(reply.map(|it| (it.relation(), texts)))
         };
         let request = AncestryRequest { point };
         self.core

@@ -64,6 +64,9 @@ pub(crate) async fn save(
     };
     let path = Path::new(path);
     if stream_target::is_stream(path) {
+        if series_file.is_some() {
+            crate::complain("Warning: a snapshot that is not saved to a file has no series");
+        }
         let out = stream_target::open(path).map_err(|error| file(path, &error))?;
         let may_be_stale = !confirm_current(flags, &client).await?;
         let version = download(&client, endpoint, path, &out, key).await?;
@@ -84,7 +87,7 @@ pub(crate) async fn save(
     let series = OptionFuture::from(series).await;
     let version = download(&client, endpoint, &part, &out, key).await?;
     let label = Path::new(".").join(path).with_added_extension("series");
-    if series.is_some() {
+    if label.exists() {
         // It describes the file that is about to be replaced.
         atomic_file::remove(&label).map_err(|error| file(&label, &error))?;
     }

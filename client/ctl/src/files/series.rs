@@ -43,18 +43,21 @@ impl Series {
             term,
             nonce,
             revision,
-            ..
+            index,
         } = self.point;
-        let line = format!("{:016x} {term}.{nonce}.{revision}\n", self.id);
+        let line = format!("{:016x} {term}.{nonce}.{revision}.{index}\n", self.id);
         atomic_file::write(path, line.as_bytes())
     }
 
     fn read(path: &Path) -> Option<Self> {
         let line = io::read_to_string(File::open(path).ok()?.take(FILE_BYTES_MAX)).ok()?;
         let (id, point) = line.strip_suffix('\n')?.split_once(' ')?;
+        // The index covers leases and users. Releases before 0.12.18 neither write nor read it.
+        let index = point.split('.').nth(3).map_or(Ok(0), str::parse).ok()?;
+        let point = quoin_client::proto::parse_point(point)?;
         Some(Self {
             id: u64::from_str_radix(id, 16).ok()?,
-            point: quoin_client::proto::parse_point(point)?,
+            point: HistoryPoint { index, ..point },
         })
     }
 }

@@ -49,8 +49,12 @@ impl ancestry_server::Ancestry for AncestryService {
             timeline,
         });
         // Metadata, because programs that build the message would break on a new field.
-        if let Some(Ok(text)) = view.point().map(|it| point_text(it).parse()) {
-            reply.metadata_mut().insert(quoin_proto::POINT_KEY, text);
+        if let Some(point) = view.point()
+            && let Ok(text) = point_text(point).parse()
+        {
+            let metadata = reply.metadata_mut();
+            metadata.insert(quoin_proto::POINT_KEY, text);
+            metadata.insert(quoin_proto::POINT_INDEX_KEY, point.position.index.into());
         }
         if let Some(Ok(text)) = source.map(|it| sources_text(&it).parse()) {
             reply.metadata_mut().insert(quoin_proto::SOURCES_KEY, text);
