@@ -171,3 +171,22 @@ async fn recorded_marks_that_name_their_writes_date_them() {
     marked(&cluster, 0, || BETWEEN, |it| it == 2).await;
     marked(&cluster, 0, || BETWEEN + 2000, |it| it == 3).await;
 }
+
+/// A single member got three puts two seconds apart, and was stopped. Before the last one, its
+/// clock went back by 30 seconds.
+#[tokio::test]
+async fn recorded_marks_in_two_banks_show_the_jump() {
+    const AFTER_FIRST: i64 = 1_799_085_070_699;
+    let options = Options::new(1).flags(["--force-new-cluster"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    copy(recording("v12-banks").path(), &data);
+    start(&mut cluster, &[0]).await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    let found = client.revision_at(RevisionAtRequest { time: AFTER_FIRST });
+    let text = found.await.unwrap_err().to_string();
+    assert!(
+        text.contains("revision 2 if") && text.contains("up to 4"),
+        "{text}"
+    );
+}
