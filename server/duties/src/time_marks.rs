@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoin_base::wall_time::JumpDetector;
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
-use quoin_state::cluster::{Bank, TimeMark, unix_milliseconds};
+use quoin_state::cluster::{TimeMark, unix_milliseconds};
 use quoin_state::replica::{Phases, Replica, TaskResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -60,8 +60,8 @@ async fn mark(replica: &Replica) -> TaskResult {
     }
     let last = cluster.last_mark();
     let mut marked = last.map(|(mark, _)| mark.position());
-    let (mut last_time, mut bank) =
-        last.map_or((i64::MIN, Bank::default()), |it| (it.0.time, it.1));
+    let mut last_time = last.map(|(mark, _)| mark.time);
+    let mut bank = last.map(|(_, bank)| bank).unwrap_or_default();
     let last_write = || cluster.write_index(store.revision());
     let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
@@ -80,8 +80,8 @@ async fn mark(replica: &Replica) -> TaskResult {
             let before = before.map(|(at, time)| TimeMark::new(at, time));
             let old_slots = before.map(|it| it.attributes(bank, marked_write));
             // Also if the proposal fails, since it may yet be applied.
-            bank = bank.after(before.map_or(last_time, |it| it.time), mark.time);
-            last_time = mark.time;
+            bank = bank.after(before.map(|it| it.time).or(last_time), mark.time);
+            last_time = Some(mark.time);
             let slots = old_slots
                 .into_iter()
                 .flatten()

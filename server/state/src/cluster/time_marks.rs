@@ -5,8 +5,9 @@
 //! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
 //! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
 //!
-//! A clock that has gone back would overwrite the very marks that show its jump. So there are
-//! several *banks* of rings, and the leader goes on to the next one at each jump.
+//! A clock that has gone back would overwrite the very marks that show its jump, and one that is
+//! ahead those that it takes for old. So there are several *banks* of rings, and the leader goes on
+//! to the next one at each jump.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -21,6 +22,8 @@ use super::{Cluster, State};
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
 const BANK_SLOTS: u64 = RINGS[0].1 + RINGS[1].1 + RINGS[2].1;
 const BANKS_COUNT: u64 = 4;
+/// A longer pause between two marks, in milliseconds, may be a jump ahead. Nothing tells them apart.
+const PAUSE_MAX: i64 = 600_000;
 pub(super) const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
@@ -45,8 +48,9 @@ impl Bank {
 
     /// The bank for a mark of `time`, if this one has a mark of `last_time` before it.
     #[must_use]
-    pub fn after(self, last_time: i64, time: i64) -> Self {
-        let has_jumped = last_time.saturating_sub(time) > wall_time::SKEW_MAX;
+    pub fn after(self, last_time: Option<i64>, time: i64) -> Self {
+        let step = last_time.map_or(0, |last| time.saturating_sub(last));
+        let has_jumped = !(-wall_time::SKEW_MAX..=PAUSE_MAX).contains(&step);
         Self((self.0 + u64::from(has_jumped)) % BANKS_COUNT)
     }
 }
@@ -213,9 +217,9 @@ mod tests {
     use super::*;
 
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
-        let (cluster, mut bank, mut last_time) = (Cluster::default(), Bank::default(), i64::MIN);
+        let (cluster, mut bank, mut last_time) = (Cluster::default(), Bank::default(), None);
         for (revision, time) in marks {
-            bank = bank.after(std::mem::replace(&mut last_time, time), time);
+            bank = bank.after(last_time.replace(time), time);
             let slots = TimeMark::new(Position::of_revision(revision), time).attributes(bank, None);
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
@@ -250,6 +254,19 @@ mod tests {
         let dated = |second: i64| marks.at(second * 1000).unwrap().unwrap().revision;
         assert_eq!((dated(59), dated(101)), (59, 141));
         assert_eq!(marks.first_with(90).unwrap().time, 90_000);
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_thins_no_earlier_marks() {
+        // Almost a day, so that it meets the slots of the last minute in two rings.
+        let second = |revision| revision + 86_340 * i64::from((101..150).contains(&revision));
+        let marks = timeline((1..200).map(|revision| (revision, second(revision) * 1000)));
+        for revision in 1..=100 {
+            assert_eq!(
+                marks.at(revision * 1000).unwrap().unwrap().revision,
+                revision
+            );
+        }
     }
 
     #[test]
