@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use quoin_state::agreement::{CopyMark, Quarantine, has_dispute_in};
+use quoin_base::error_chain::error_chain;
+use quoin_state::agreement::{CopyMark, Divergence, Quarantine, has_dispute_in};
 use quoin_state::cluster::ArchiveMark;
 
 use crate::{
@@ -108,8 +109,31 @@ pub(crate) fn taints_timeline(survivors: &[Survivor], state: &State, cluster_id:
 }
 
 fn has_diverged(survivor: &Survivor) -> bool {
-    let quarantine = Quarantine::open(&survivor.member_directory).ok();
-    (quarantine.and_then(|it| it.divergence())).is_some_and(|it| !it.is_unreadable)
+    let found = divergence(&survivor.member_directory, survivor.alarmed_since);
+    found.ok().flatten().is_some_and(|it| !it.is_unreadable)
+}
+
+/// What the member would know at a start, with an alarm `since` that log index.
+fn divergence(directory: &Path, since: Option<u64>) -> Result<Option<Divergence>, String> {
+    let quarantine = Quarantine::open(directory).map_err(|error| error_chain(&error))?;
+    quarantine.presume(since);
+    Ok(quarantine.divergence())
+}
+
+/// Why a state is known to be wrong, if it is.
+pub(crate) fn quarantine(member_directory: &Path, alarmed_since: Option<u64>) -> Option<String> {
+    let describe = |divergence: Divergence| {
+        let fault = match divergence.is_unreadable {
+            true => "was unreadable in part",
+            false => "differed from that of the others",
+        };
+        format!(
+            "in quarantine: its state {fault} from entry {} on; its log counts, and `quoinctl \
+             recover` uses its state only if it is given alone",
+            divergence.differed_index
+        )
+    };
+    divergence(member_directory, alarmed_since).map_or_else(Some, |it| it.map(describe))
 }
 
 /// The survivor's report, as if it had applied the longer log of `source` too. Only digests of one

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quoin_base::error_chain::error_chain;
-use quoin_state::agreement::Quarantine;
+use quoin_state::alarm::Alarms;
 use quoin_store::backend;
 
 use crate::{
@@ -82,12 +82,13 @@ impl Plan {
         check_origins(&survivors)?;
         let mut chosen: Option<(usize, State)> = None;
         let mut newest: Option<(Position, Memberships)> = None;
+        let (is_alone, mut alarms) = (sources.len() == 1, None);
         for position in by_freshness(&survivors) {
             let Some(survivor) = survivors.get_mut(position) else {
                 continue;
             };
             let state =
-                read_state(survivor, sources.len() == 1, work_directory, told).transpose()?;
+                read_state(survivor, is_alone, &mut alarms, work_directory, told).transpose()?;
             let memberships = match &state {
                 Some(state) => state.memberships.clone(),
                 None => of_log(survivor),
@@ -356,9 +357,11 @@ fn by_freshness(survivors: &[Survivor]) -> Vec<usize> {
 /// Reads the state of a directory and completes its report. Want of room for the copy is no
 /// damage: entries that only this state leads up to would be given up for it.
 /// A quarantined state shows its ancestry, but is used only if the operator has given it alone.
+/// `alarms` are those of the freshest state, which is read first.
 fn read_state(
     survivor: &mut Survivor,
     is_alone: bool,
+    alarms: &mut Option<Alarms>,
     work: &Path,
     told: Told<'_>,
 ) -> Option<Result<State, OfflineError>> {
@@ -371,12 +374,17 @@ fn read_state(
             .push("neither identity nor log say whose state it is".to_owned());
         return None;
     }
-    if let Some(text) = quarantine(&survivor.member_directory) {
+    let cipher = survivor.cipher.clone();
+    let read = State::read(&survivor.backend_directory, owner, cipher, log, work, told);
+    let own = read.as_ref().ok().map(|state| &state.alarms);
+    *alarms = alarms.take().or_else(|| own.cloned());
+    let mut known = own.into_iter().chain(alarms.as_ref());
+    survivor.alarmed_since = known.find_map(|it| it.quarantined_since(report.member_id));
+    if let Some(text) = dispute::quarantine(&survivor.member_directory, survivor.alarmed_since) {
         report.damage.push(text);
         survivor.is_quarantined = true;
     }
-    let cipher = survivor.cipher.clone();
-    let mut state = match State::read(&survivor.backend_directory, owner, cipher, log, work, told) {
+    let mut state = match read {
         Ok(state) => state,
         Err(error) if error.is_local() => return Some(Err(error)),
         Err(error) => {
@@ -467,7 +475,8 @@ fn lend(
         Err(error) if error.is_local() => return Some(Err(error)),
         read => read.ok()?,
     };
-    if state.cut.is_some() || state.last != end {
+    let is_outvoted = (state.alarms.quarantined_since(used.report.member_id)).is_some();
+    if state.cut.is_some() || state.last != end || is_outvoted {
         return None;
     }
     let text = format!(
@@ -491,24 +500,6 @@ fn unreached(freshest: &Report, common_index: u64) -> String {
         freshest.last.index,
         freshest.damage.join("; ")
     )
-}
-
-/// Why a state is known to be wrong, if it is.
-fn quarantine(member_directory: &Path) -> Option<String> {
-    match Quarantine::open(member_directory) {
-        Ok(quarantine) => quarantine.divergence().map(|divergence| {
-            let fault = match divergence.is_unreadable {
-                true => "was unreadable in part",
-                false => "differed from that of the others",
-            };
-            format!(
-                "in quarantine: its state {fault} from entry {} on; its log counts, and `quoinctl \
-                 recover` uses its state only if it is given alone",
-                divergence.differed_index
-            )
-        }),
-        Err(error) => Some(error_chain(&error)),
-    }
 }
 
 /// The memberships that the log of an unusable state shows.

@@ -100,6 +100,8 @@ pub(crate) struct Survivor {
     /// Its last membership, once its state has been read.
     pub(crate) member_ids: BTreeSet<u64>,
     pub(crate) is_quarantined: bool,
+    /// The log index since which it has a CORRUPT alarm, in its own state or in the freshest.
+    pub(crate) alarmed_since: Option<u64>,
     /// The last entry of its checkpoint, once its state has been found usable.
     pub(crate) checkpoint: Option<Position>,
     /// Opens log and state, if they are encrypted.
@@ -194,6 +196,7 @@ impl Survivor {
             founding: None,
             member_ids: BTreeSet::new(),
             is_quarantined: false,
+            alarmed_since: None,
             checkpoint: None,
         })
     }
