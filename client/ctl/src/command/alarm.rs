@@ -32,7 +32,7 @@ async fn list(client: &Client) -> Result<AlarmResponse, Failure> {
     Ok(client.alarm(request).await?)
 }
 
-/// Lowers every alarm that is raised; the reply has no header of its own.
+/// Lowers every alarm but a quarantine's; the reply has no header of its own.
 async fn disarm(client: &Client) -> Result<AlarmResponse, Failure> {
     let mut disarmed = AlarmResponse::default();
     for alarm in list(client).await?.alarms {
@@ -42,7 +42,15 @@ async fn disarm(client: &Client) -> Result<AlarmResponse, Failure> {
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        disarmed.alarms.extend(client.alarm(request).await?.alarms);
+        let lowered = client.alarm(request).await?.alarms;
+        if lowered.is_empty() && list(client).await?.alarms.contains(&alarm) {
+            crate::complain(&format!(
+                "Member {0:x} is quarantined, so its alarm stays until `quoinctl member repair \
+                 {0:x}` or its removal.",
+                alarm.member_id
+            ));
+        }
+        disarmed.alarms.extend(lowered);
     }
     Ok(disarmed)
 }

@@ -49,6 +49,7 @@ pub(super) fn run(replica: Replica, config: &ServerConfig) -> impl Future<Output
         })),
         compared: Mutex::new(Instant::now()),
         looked: Notify::new(),
+        unexplained: Mutex::new(None),
         writes: Arc::default(),
     };
     async move {
@@ -77,6 +78,8 @@ struct AgreementDuty {
     compared: Mutex<Instant>,
     /// Wakes the leader's part after each look that found peers to compare with.
     looked: Notify,
+    /// The quarantine that this run has entered for the alarm alone, so without knowing its cause.
+    unexplained: Mutex<Option<Divergence>>,
     /// Each write that the disk has not finished holds a clone.
     writes: Arc<()>,
 }
@@ -112,6 +115,7 @@ impl AgreementDuty {
             }
             if self.quarantine.is_active() {
                 self.save_dispute().await;
+                self.explain().await;
                 self.isolate().await;
                 continue;
             }

@@ -46,6 +46,7 @@ impl AgreementDuty {
         self.review().await;
         let presumed = (self.quarantine.divergence()).filter(|_| self.quarantine.is_presumed());
         if let Some(divergence) = presumed {
+            *self.unexplained.lock() = Some(divergence);
             self.enter(divergence).await;
             tracing::error!(
                 "local-member-id" = format!("{:x}", self.member_id),
@@ -53,6 +54,21 @@ impl AgreementDuty {
                  'quoinctl member repair'"
             );
         }
+    }
+
+    /// Takes damage for the cause of an alarm, so that `--self-repair` can act. A failing disk may
+    /// not have kept the record of it.
+    pub(super) async fn explain(&self) {
+        let is_damaged = self.store.damage().is_some();
+        let Some(known) = self.unexplained.lock().take_if(|_| is_damaged) else {
+            return;
+        };
+        let explained = Divergence {
+            is_unreadable: true,
+            ..known
+        };
+        self.write_down(move |quarantine| quarantine.refine(known, explained))
+            .await;
     }
 
     /// Takes this member out of service for what it cannot read, if it can be spared.

@@ -5,10 +5,10 @@ use quoin_base::version;
 use quoin_proto::{
     SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
     etcdserverpb::{
-        AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo,
-        DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
-        HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, StatusRequest,
-        StatusResponse, alarm_request::AlarmAction,
+        AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+        DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse,
+        HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest,
+        StatusRequest, StatusResponse, alarm_request::AlarmAction,
     },
     quoinpb::command::Request as CommandRequest,
     server::etcdserverpb::maintenance_server::Maintenance,
@@ -114,10 +114,18 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<AlarmRequest>,
     ) -> Result<Response<AlarmResponse>, Status> {
-        let (call, request) = (Call::of(&request), request.into_inner());
+        let (call, mut request) = (Call::of(&request), request.into_inner());
         if AlarmAction::try_from(request.action).is_err() {
             // etcd crashes on this one.
             return Err(status::unknown_alarm_action(request.action));
+        }
+        if (request.action(), request.alarm()) == (AlarmAction::Deactivate, AlarmType::Corrupt) {
+            // A member that is down may know of its quarantine only by this alarm. So the request
+            // disarms nothing, and is still checked and answered like any other.
+            self.context.linearize().await?;
+            if (self.context.alarms.quarantined_since(request.member_id)).is_some() {
+                request.set_alarm(AlarmType::None);
+            }
         }
         // Apply requires the root role for every action but listing.
         let proposed = self

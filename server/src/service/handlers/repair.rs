@@ -169,6 +169,9 @@ impl RepairService {
                 alarm: AlarmType::Corrupt as i32,
             };
             context.propose(CommandRequest::Alarm(clear)).await?;
+            // A start would find the alarm in the last checkpoint, and refuse to force this member.
+            let saved = context.backend.checkpoint().await;
+            saved.map_err(|error| status::internal(&error))?;
         }
         let left = tokio::task::spawn_blocking(move || quarantine.leave()).await;
         left.map_err(|error| status::internal(&error))?
