@@ -30,7 +30,7 @@ fn is_usable(zone: &str, offsets: [i32; 2]) -> bool {
     let is_file = |directory| Path::new(directory).join(name).is_file();
     // chrono rejects some valid rules, which only its offsets show.
     let is_in_effect = |(standard, has_summer)| {
-        offsets.contains(&standard) && has_summer == (offsets[0] != offsets[1])
+        offsets[0].min(offsets[1]) == standard && has_summer == (offsets[0] != offsets[1])
     };
     matches!(name, "" | "localtime" | "UTC" | "Etc/UTC" | "GMT")
         || DIRECTORIES.into_iter().any(is_file)
@@ -76,6 +76,7 @@ mod tests {
         ] {
             assert!(is_usable(zone, offsets) && !is_usable(zone, utc), "{zone}");
         }
+        assert!(!is_usable("IST-2IDT,M3.4.4/26,M10.5.0", [3600, 7200]));
         for zone in ["Europe/Berln", "Etc/GMT+99", ":/missing", "CEST", "+02:00"] {
             assert!(!is_usable(zone, utc), "{zone}");
         }
