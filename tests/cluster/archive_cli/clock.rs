@@ -74,7 +74,8 @@ async fn a_time_that_a_slow_clock_has_stamped_again_is_refused() {
     assert_eq!(site.json(&extract)["revision"], 2);
     shift_clock(&site, -10);
     site.write(&["del a"]).await;
-    assert_eq!(site.json(&extract)["revision"], 2);
+    // Only the inside of the next segment shows the jump.
+    site.says(&extract, 1, "and up to 3 if");
     site.write(&["put b 4"]).await;
     shift_clock(&site, 0);
     site.write(&["put b 5"]).await;

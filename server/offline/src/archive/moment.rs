@@ -12,6 +12,8 @@ use super::{catalog::Catalog, reader::Reader};
 
 /// A clock can be wrong for any number of segments, and each read is a download.
 const READS_MAX: usize = 16;
+/// A clock can go back by so many intervals of ten seconds without a trace in the segments' names.
+const NEAR_READS: usize = 4;
 
 /// The last position known at `time`, and a fault if the archive may lack a later one. `usable` is
 /// `listed` without the objects that were found damaged.
@@ -103,7 +105,8 @@ fn may_hide_correction(segments: &[Object], time: i64) -> impl Iterator<Item = &
     let later = &segments[segments.iter().take_while(|it| it.time <= time).count()..];
     // A clock that jumps ahead leaves a gap. In a quiet cluster, no name need show its return.
     let has_gap = later.first().is_some_and(|it| is_after(it.time, time));
-    let (near, far) = later.split_at(later.len().min(READS_MAX * usize::from(has_gap)));
+    let near_count = if has_gap { READS_MAX } else { NEAR_READS };
+    let (near, far) = later.split_at(later.len().min(near_count));
     let peaks = far.iter().enumerate().filter(move |(at, it)| {
         is_after(it.time, time)
             && far

@@ -166,6 +166,24 @@ fn a_time_means_the_last_state_known_by_then() {
 }
 
 #[test]
+fn a_jump_that_no_name_shows_is_found_in_the_next_segments() {
+    let mut source = Source::new(false, 1 << 20);
+    source.base();
+    // A revision a second and ten to a segment, until the clock goes back from 35 to 17.
+    for revision in 2..=60 {
+        source.put_until(revision);
+        source.stamps.last_mut().unwrap().time = 1000 * (revision - 18 * i64::from(revision > 35));
+        if revision % 10 == 0 {
+            source.segments(source.end);
+        }
+    }
+    let Err(ArchiveError::Clock(both)) = source.restore(Target::Time(19_500)) else {
+        panic!("the time is not refused");
+    };
+    assert_eq!((both.earlier, both.later), (19, 37));
+}
+
+#[test]
 fn a_name_does_not_date_the_changes_after_a_clock_went_back_in_its_segment() {
     let mut source = Source::new(false, 1 << 20);
     source.base();
