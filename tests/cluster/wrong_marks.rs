@@ -159,6 +159,34 @@ async fn a_time_that_occurred_twice_is_refused_under_steady_writes() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_jump_before_the_first_mark_of_a_term_is_noticed() {
+    let mut cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let first = put(&cluster, 0, "key", "good").await;
+    marked(&cluster, 0, || now() - 10, |it| it == first).await;
+    cluster.terminate(0).await.unwrap();
+    // A pause of an hour, of which the clock then takes back ten minutes.
+    let shift = |cluster: &mut Cluster, minutes: i64| {
+        let control = cluster.control(0).unwrap();
+        control.shift_clock(minutes * 60_000_000_000).unwrap();
+    };
+    shift(&mut cluster, 60);
+    start(&mut cluster, &[0]).await;
+    // Nothing shows that the leader has read its clock.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    shift(&mut cluster, 50);
+    put(&cluster, 0, "key", "mistake").await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    let refused = wait::until("a refusal", wait::DEADLINE, async || {
+        let time = now() + 50 * 60_000 - 10;
+        let found = client.revision_at(RevisionAtRequest { time }).await;
+        let text = found.map_or_else(|it| it.to_string(), |it| it.revision.to_string());
+        text.contains("went back").then_some(()).ok_or(text)
+    });
+    refused.await.unwrap();
+}
+
 /// A single member got a put, two seconds later another, and was stopped.
 #[tokio::test]
 async fn recorded_marks_that_name_their_writes_date_them() {

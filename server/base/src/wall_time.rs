@@ -9,6 +9,9 @@ use tokio::time::Instant;
 /// Milliseconds by which a stamp may precede an earlier one, as the clocks of two leaders differ.
 pub const SKEW_MAX: i64 = 10_000;
 
+/// Milliseconds by which a stamp may precede the mark of its position, since each has its tick.
+pub const TICKS_APART_MAX: i64 = 2000;
+
 /// A stamp that is out of order by more than these milliseconds is from an unset clock.
 pub const ERROR_MAX: i64 = 30 * 24 * 3_600_000;
 
@@ -46,11 +49,12 @@ impl JumpDetector {
         unjumped
     }
 
-    /// Takes a jump back to `time` for a correction, if the last stamp was clearly ahead of the
-    /// `reference` that another clock gave for it.
+    /// Takes a jump back to `time` for a correction, if it is as long as the last stamp was ahead
+    /// of the `reference` that another clock gave for it. A late stamp alone proves nothing.
     pub fn excuse(&mut self, time: i64, reference: impl FnOnce() -> i64) {
-        if let (Some(_), Some((_, last))) = (self.unjumped(time), self.last)
-            && last.saturating_sub(reference()) > SKEW_MAX
+        if let (Some(unjumped), Some((_, last))) = (self.unjumped(time), self.last)
+            && (last.saturating_sub(reference())).abs_diff(unjumped.saturating_sub(time))
+                <= TICKS_APART_MAX.unsigned_abs()
         {
             self.observe(time);
         }

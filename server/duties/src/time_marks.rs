@@ -65,6 +65,8 @@ async fn mark(replica: &Replica) -> TaskResult {
     let last_write = || cluster.write_index(store.revision());
     let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
+    // The clock may go back before this term's first mark.
+    clock.observe(unix_milliseconds());
     loop {
         // If this leader is wrong, a write that changed nothing here may have at the others.
         let may_have_missed = marked_write < last_write() && replica.is_in_doubt();

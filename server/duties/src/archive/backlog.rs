@@ -6,15 +6,12 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::{JumpDetector, SKEW_MAX};
+use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
 /// Two hours at one a second. A longer backlog drops every other stamp.
 const STAMPS_MAX: usize = 8192;
-
-/// Milliseconds by which a stamp may precede the mark of its position, since each has its tick.
-const TICKS_APART_MAX: i64 = 2000;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -236,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_followers_jump_counts_only_if_it_leaves_the_leaders_time() {
-        for (marked_time, stamps_count) in [(300_000, 1), (900_000, 2)] {
+        // It was ahead; it was right; it was right, and stamped an old change after a restart.
+        for (marked_time, stamps_count) in [(300_000, 1), (900_000, 2), (880_000, 2)] {
             let mut backlog = observed([(2, 900_000)]);
             backlog.trim(Position::of_revision(2));
             backlog.follow(301_000, || marked_time);

@@ -22,7 +22,7 @@ use super::{Cluster, State};
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
 const BANK_SLOTS: u64 = RINGS[0].1 + RINGS[1].1 + RINGS[2].1;
 const BANKS_COUNT: u64 = 4;
-/// A longer pause between two marks, in milliseconds, may be a jump ahead. Nothing tells them apart.
+/// A longer pause between two marks, in milliseconds, cannot be told from a jump ahead.
 const PAUSE_MAX: i64 = 600_000;
 pub(super) const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
