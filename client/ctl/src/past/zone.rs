@@ -1,4 +1,4 @@
-//! Whether local times can be read as the user means them.
+//! Checks that chrono has loaded the time zone that `TZ` names.
 //!
 //! chrono takes the system's zone, without a word, for a `TZ` that it cannot load. That is the rule
 //! in a container without tzdata, where a restore to `14:05` would be hours off.

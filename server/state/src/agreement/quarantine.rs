@@ -179,8 +179,8 @@ impl Quarantine {
         let _ = divergence.wait_for(Option::is_some).await;
     }
 
-    /// Held by a repair from clearing the alarm until the quarantine has ended, and by whoever
-    /// makes one of the two follow the other.
+    /// A repair holds this lock from clearing the alarm until the quarantine has ended. Otherwise
+    /// the duty that compares states would raise the alarm again in between.
     pub fn alarm_turn(&self) -> &tokio::sync::Mutex<()> {
         &self.inner.alarm_turn
     }
