@@ -82,7 +82,7 @@ async fn mark(replica: &Replica) -> TaskResult {
             let before = before.map(|(at, time)| TimeMark::new(at, time));
             let old_slots = before.map(|it| it.attributes(bank, marked_write));
             // Also if the proposal fails, since it may yet be applied.
-            bank = bank.after(before.map(|it| it.time).or(last_time), mark.time);
+            bank = cluster.bank_after(bank, before.map(|it| it.time).or(last_time), mark.time);
             last_time = Some(mark.time);
             let slots = old_slots
                 .into_iter()

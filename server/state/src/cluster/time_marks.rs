@@ -45,14 +45,6 @@ impl Bank {
     pub(super) fn of(slot: &MemberAttributes) -> Self {
         Self((slot.member_id - TIME_MARK_ID) / BANK_SLOTS % BANKS_COUNT)
     }
-
-    /// The bank for a mark of `time`, if this one has a mark of `last_time` before it.
-    #[must_use]
-    pub fn after(self, last_time: Option<i64>, time: i64) -> Self {
-        let step = last_time.map_or(0, |last| time.saturating_sub(last));
-        let has_jumped = !(-wall_time::SKEW_MAX..=PAUSE_MAX).contains(&step);
-        Self((self.0 + u64::from(has_jumped)) % BANKS_COUNT)
-    }
 }
 
 /// The stored marks, in no order. Lookups do not assume that the leaders' clocks ascend.
@@ -141,6 +133,17 @@ impl Cluster {
         Timeline(self.state.read().marks().map(|(mark, _)| mark).collect())
     }
 
+    /// The bank for a mark of `time`, if `bank` has a mark of `last_time` before it.
+    pub fn bank_after(&self, bank: Bank, last_time: Option<i64>, time: i64) -> Bank {
+        let step = last_time.map_or(0, |last| time.saturating_sub(last));
+        let next = Bank((bank.0 + 1) % BANKS_COUNT);
+        // Pauses must not lead back to a first pass that the clock has yet to repeat.
+        let is_past = |(mark, of): (TimeMark, Bank)| of != next || mark.time < time;
+        let moves_on = step < -wall_time::SKEW_MAX
+            || step > PAUSE_MAX && self.state.read().marks().all(is_past);
+        if moves_on { next } else { bank }
+    }
+
     /// The mark that was made last, and where it is.
     pub fn last_mark(&self) -> Option<(TimeMark, Bank)> {
         self.state.read().marks().max_by_key(|it| it.0.order())
@@ -219,7 +222,7 @@ mod tests {
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
         let (cluster, mut bank, mut last_time) = (Cluster::default(), Bank::default(), None);
         for (revision, time) in marks {
-            bank = bank.after(last_time.replace(time), time);
+            bank = cluster.bank_after(bank, last_time.replace(time), time);
             let slots = TimeMark::new(Position::of_revision(revision), time).attributes(bank, None);
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
@@ -254,6 +257,14 @@ mod tests {
         let dated = |second: i64| marks.at(second * 1000).unwrap().unwrap().revision;
         assert_eq!((dated(59), dated(101)), (59, 141));
         assert_eq!(marks.first_with(90).unwrap().time, 90_000);
+    }
+
+    #[test]
+    fn pauses_after_a_jump_back_do_not_lead_to_the_first_pass() {
+        let seconds = (5000..5030).chain([3000, 3650, 4300]).chain(4990..5040);
+        let marks = timeline((1..).zip(seconds.map(|it| it * 1000)));
+        let (earlier, later) = (11, 54);
+        assert_eq!(marks.at(5_010_000), Err(Ambiguous { earlier, later }));
     }
 
     #[test]
