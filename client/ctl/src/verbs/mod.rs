@@ -337,7 +337,7 @@ fn cluster_commands() -> Vec<Command> {
                 )),
             ]),
         group("alarm", "Alarms").subcommands([
-            leaf("disarm", "Lower all alarms", ""),
+            leaf("disarm", "Lower all alarms but those of quarantines", ""),
             leaf("list", "List the alarms", ""),
         ]),
         leaf("defrag", "Give free space back to the file system", "").args([

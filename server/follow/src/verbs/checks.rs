@@ -46,7 +46,8 @@ impl Verb {
             self.note(
                 kind,
                 format!(
-                    "the source has the alarm {}; remove its cause, and disarm it",
+                    "the source has the alarm {}; remove its cause, and disarm it, or repair the \
+                     member if that is quarantined",
                     describe(alarm)
                 ),
             );
