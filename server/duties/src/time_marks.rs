@@ -55,10 +55,11 @@ async fn mark(replica: &Replica) -> TaskResult {
     let (cluster, store) = (&replica.cluster, &replica.store);
     // A leader that still replays its log would mark a revision again, perhaps by a wrong clock.
     replica.gate.pass().await?;
-    if (cluster.last_mark()).is_some_and(|(mark, _)| mark.revision > store.revision()) {
+    let mut last = cluster.last_mark();
+    if last.is_some_and(|(mark, _)| mark.revision > store.revision()) {
         cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
+        last = cluster.last_mark();
     }
-    let last = cluster.last_mark();
     let mut marked = last.map(|(mark, _)| mark.position());
     let mut last_time = last.map(|(mark, _)| mark.time);
     let mut bank = last.map(|(_, bank)| bank).unwrap_or_default();
