@@ -29,16 +29,24 @@ fn is_usable(zone: &str, offsets: [i32; 2]) -> bool {
     let name = zone.strip_prefix(':').unwrap_or(zone);
     let is_file = |directory| Path::new(directory).join(name).is_file();
     // chrono rejects some valid rules, which only its offsets show.
-    let is_in_effect = |(standard, has_summer)| {
-        offsets[0].min(offsets[1]) == standard && has_summer == (offsets[0] != offsets[1])
-    };
+    let is_in_effect = |[one, other]: [i32; 2]| offsets == [one, other] || offsets == [other, one];
     matches!(name, "" | "localtime" | "UTC" | "Etc/UTC" | "GMT")
         || DIRECTORIES.into_iter().any(is_file)
         || parse_rule(zone).is_some_and(is_in_effect)
 }
 
-/// The standard offset of a rule such as `JST-9`, and whether it goes on to name a summer time.
-fn parse_rule(zone: &str) -> Option<(i32, bool)> {
+/// The offsets of the two seasons of a rule such as `JST-9`.
+fn parse_rule(zone: &str) -> Option<[i32; 2]> {
+    let (standard, summer) = parse_season(zone)?;
+    let usual = if summer.is_empty() { 0 } else { 3600 };
+    Some([
+        standard,
+        parse_season(summer).map_or(standard + usual, |it| it.0),
+    ])
+}
+
+/// The offset after the name with which `zone` begins, and the text that follows.
+fn parse_season(zone: &str) -> Option<(i32, &str)> {
     let rest = match zone.strip_prefix('<').and_then(|it| it.split_once('>')) {
         Some((_, rest)) => rest,
         None => zone.trim_start_matches(|it: char| it.is_ascii_alphabetic()),
@@ -55,7 +63,7 @@ fn parse_rule(zone: &str) -> Option<(i32, bool)> {
     } else {
         -seconds
     };
-    Some((east, !summer.is_empty()))
+    Some((east, summer))
 }
 
 #[cfg(test)]
@@ -73,6 +81,7 @@ mod tests {
             ("<+0530>-5:30", [19_800; 2]),
             ("EST5EDT,M3.2.0,M11.1.0", [-18_000, -14_400]),
             ("GMT0BST,M3.5.0/1,M10.5.0", [0, 3600]),
+            ("IST-1GMT0,M10.5.0,M3.5.0/1", [0, 3600]),
         ] {
             assert!(is_usable(zone, offsets) && !is_usable(zone, utc), "{zone}");
         }
