@@ -175,6 +175,14 @@ groups:
           summary: "{{ $labels.instance }} cannot read all its data, and no member can take over. Bring the others back, or restore a backup."
           runbook: docs/runbook.md#quoinbackenddamaged
 
+      - alert: quoinClockDiffers
+        expr: quoin_clock_offset_seconds != 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from its peers'. Check the time service on all machines."
+          runbook: docs/runbook.md#quoinclockdiffers
+
       - alert: quoinDiskStalls
         expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
         labels: {severity: warning}

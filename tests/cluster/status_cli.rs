@@ -21,7 +21,12 @@ fn run(cluster: &Cluster, line: &str) -> (i32, String, String) {
 }
 
 /// Waits until the first member leads to this exit status and these kinds of problems.
-async fn wait_status(cluster: &Cluster, flags: &str, status: i32, kinds: &[&str]) -> Value {
+pub(crate) async fn wait_status(
+    cluster: &Cluster,
+    flags: &str,
+    status: i32,
+    kinds: &[&str],
+) -> Value {
     let reported = wait::until("the status", wait::DEADLINE, async || {
         let (found, output, errors) = run(cluster, &format!("status -w json {flags}"));
         let report: Value = serde_json::from_str(&output).expect(&errors);

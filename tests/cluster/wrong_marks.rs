@@ -14,7 +14,7 @@ use crate::support::{CALM, put, revision};
 use crate::wrong_data::copy;
 
 /// Waits until the member at `position` has a fitting revision for a time, and returns that time.
-async fn marked(
+pub(crate) async fn marked(
     cluster: &Cluster,
     position: usize,
     time: impl Fn() -> i64,
@@ -187,17 +187,23 @@ async fn a_jump_before_the_first_mark_of_a_term_is_noticed() {
     refused.await.unwrap();
 }
 
-/// A single member got a put, two seconds later another, and was stopped.
+/// In each, a single member got a put, two seconds later another, and was stopped.
 #[tokio::test]
-async fn recorded_marks_that_name_their_writes_date_them() {
-    const BETWEEN: i64 = 1_799_070_193_593;
-    let options = Options::new(1).flags(["--force-new-cluster"]);
-    let mut cluster = Cluster::prepare(options).unwrap();
-    let data = cluster.member(0).unwrap().data.clone();
-    copy(recording("v12-marks").path(), &data);
-    start(&mut cluster, &[0]).await;
-    marked(&cluster, 0, || BETWEEN, |it| it == 2).await;
-    marked(&cluster, 0, || BETWEEN + 2000, |it| it == 3).await;
+async fn recorded_marks_date_their_writes_beside_new_ones() {
+    for (name, between) in [
+        ("v12-marks", 1_799_070_193_593),
+        ("v12-rings", 1_799_093_866_988),
+    ] {
+        let options = Options::new(1).flags(["--force-new-cluster"]);
+        let mut cluster = Cluster::prepare(options).unwrap();
+        let data = cluster.member(0).unwrap().data.clone();
+        copy(recording(name).path(), &data);
+        start(&mut cluster, &[0]).await;
+        let revision = put(&cluster, 0, "key", "new").await;
+        marked(&cluster, 0, || now() - 10, |it| it == revision).await;
+        marked(&cluster, 0, || between, |it| it == 2).await;
+        marked(&cluster, 0, || between + 2000, |it| it == 3).await;
+    }
 }
 
 /// A single member got three puts two seconds apart, and was stopped. Before the last one, its
@@ -217,4 +223,25 @@ async fn recorded_marks_in_two_banks_show_the_jump() {
         text.contains("revision 2 if") && text.contains("up to 4"),
         "{text}"
     );
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_clock_that_is_almost_an_hour_ahead_overwrites_no_mark() {
+    let cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let mut written = Vec::new();
+    // Four pauses, and then the seconds of the first marks again.
+    for error in [0, 0, 0, 700, 1400, 2100, 3600 - 6, 3600 - 6, 3600 - 6] {
+        let control = cluster.control(0).unwrap();
+        control.shift_clock(error * 1_000_000_000).unwrap();
+        let revision = put(&cluster, 0, "key", "value").await;
+        let time = || now() + error * 1000 - 10;
+        written.push((
+            marked(&cluster, 0, time, |it| it == revision).await,
+            revision,
+        ));
+    }
+    for (time, revision) in written {
+        marked(&cluster, 0, || time, |it| it == revision).await;
+    }
 }

@@ -82,6 +82,7 @@ pub struct Change {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevisionAtRequest {
+    /// The largest int64 asks for the present, and so for the cluster's time.
     #[prost(int64, tag = "1")]
     pub time: i64,
 }

@@ -223,9 +223,14 @@ impl<S: StateMachine> Core<S> {
                     Command::Request {
                         member: Some(member),
                         payload,
-                        reply,
+                        mut reply,
                     } => {
-                        let _ = reply.send(core.request_member(member, payload).await);
+                        let answer = tokio::select! {
+                            biased;
+                            answer = core.request_member(member, payload) => answer,
+                            () = reply.closed() => return,
+                        };
+                        let _ = reply.send(answer);
                     }
                     Command::Membership { change, reply } => {
                         // Detached from the caller: a change must not be left

@@ -5,6 +5,7 @@ pub mod atomic_file;
 pub mod backoff;
 pub mod blocking;
 pub mod budget;
+pub mod cluster_clock;
 pub mod config;
 pub mod connection;
 pub mod contained;

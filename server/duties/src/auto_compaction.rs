@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use quoin_base::config::AutoCompaction;
 use quoin_proto::{etcdserverpb::CompactionRequest, quoinpb::command::Request};
 use quoin_state::{
-    cluster::unix_milliseconds,
     proposal::{ApplyError, ProposalError},
     replica::{Phases, Replica},
 };
@@ -51,8 +50,8 @@ pub(super) async fn run(replica: Replica, mode: AutoCompaction) {
         return;
     }
     if let AutoCompaction::Periodic(retention) = mode {
-        let timeline = replica.cluster.timeline();
-        plan.inherit(&timeline.ages(unix_milliseconds(), retention / MARK_STEP_DIVISOR));
+        let (now, timeline) = (replica.time().await, replica.cluster.timeline());
+        plan.inherit(&timeline.ages(now, retention / MARK_STEP_DIVISOR));
     }
     let (began, interval, plan) = (Instant::now(), plan.interval(), Mutex::new(plan));
     let sampled = watch::Sender::new(replica.store.revision());

@@ -2,14 +2,15 @@
 //!
 //! Leader only: expiring leases, compacting automatically, deciding the feature level, marking
 //! time, archiving, asking for comparisons of the state. Every member: publishing its own
-//! attributes, raising NOSPACE, and acting on comparisons. All of it goes through the log like a
-//! client's request, so a duty carried out twice, or by a leader that was just deposed, does no
-//! harm.
+//! attributes, raising NOSPACE, reading its peers' clocks, and acting on comparisons. Every change
+//! goes through the log like a client's request, so a duty carried out twice, or by a leader that
+//! was just deposed, does no harm.
 
 mod agreement;
 pub mod archive;
 mod auth_warning;
 mod auto_compaction;
+mod clocks;
 mod finalization;
 mod hashing;
 mod initial_check;
@@ -44,6 +45,7 @@ pub fn spawn(
     tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));
     tasks.spawn_until_stopped("auth warning", auth_warning::run(replica.auth.clone()));
     tasks.spawn_until_stopped("auto compaction", auto_compaction::run(own(), mode));
+    tasks.spawn_until_stopped("clocks", clocks::run(own()));
     tasks.spawn_until_stopped("time marks", time_marks::run(own()));
     tasks.spawn_until_stopped("finalization", Publisher(own()).await_finalization());
     tasks.spawn_until_stopped("cluster version", publish::decide_version(own()));

@@ -1,4 +1,4 @@
-//! The leader marks the revision with its clock, each second in which the revision has moved.
+//! The leader marks the revision with the cluster's time, each second in which the revision has moved.
 //!
 //! With an archive it also marks changes of leases and users. A later leader may have applied them
 //! late, and would otherwise archive them under that time.
@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoin_base::wall_time::JumpDetector;
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
-use quoin_state::cluster::{TimeMark, unix_milliseconds};
+use quoin_state::cluster::TimeMark;
 use quoin_state::replica::{Phases, Replica, TaskResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -56,18 +56,17 @@ async fn mark(replica: &Replica) -> TaskResult {
     // A leader that still replays its log would mark a revision again, perhaps by a wrong clock.
     replica.gate.pass().await?;
     let mut last = cluster.last_mark();
-    if last.is_some_and(|(mark, _)| mark.revision > store.revision()) {
+    if last.is_some_and(|mark| mark.revision > store.revision()) {
         cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
         last = cluster.last_mark();
     }
-    let mut marked = last.map(|(mark, _)| mark.position());
-    let mut last_time = last.map(|(mark, _)| mark.time);
-    let mut bank = last.map(|(_, bank)| bank).unwrap_or_default();
+    let mut marked = last.map(|mark| mark.position());
+    let mut known_rings = None;
     let last_write = || cluster.write_index(store.revision());
     let mut marked_write = last_write();
     let mut clock = JumpDetector::default();
     // The clock may go back before this term's first mark.
-    clock.observe(unix_milliseconds());
+    clock.observe(replica.time().await);
     loop {
         // If this leader is wrong, a write that changed nothing here may have at the others.
         let may_have_missed = marked_write < last_write() && replica.is_in_doubt();
@@ -80,17 +79,14 @@ async fn mark(replica: &Replica) -> TaskResult {
             }
             // Without this mark, a jump during a pause in the writes would leave no trace.
             let before = marked.zip(clock.observe(mark.time));
-            let before = before.map(|(at, time)| TimeMark::new(at, time));
-            let old_slots = before.map(|it| it.attributes(bank, marked_write));
-            // Also if the proposal fails, since it may yet be applied.
-            bank = cluster.bank_after(bank, before.map(|it| it.time).or(last_time), mark.time);
-            last_time = Some(mark.time);
-            let slots = old_slots
-                .into_iter()
-                .flatten()
-                .chain(mark.attributes(bank, write));
+            // A proposal that has failed may have been applied. `current` has waited for that.
+            let mut rings = known_rings.take().unwrap_or_else(|| cluster.mark_rings());
+            let before =
+                before.map(|(at, time)| rings.place(TimeMark::new(at, time), marked_write));
+            let slots = before.into_iter().flatten().chain(rings.place(mark, write));
             if propose(replica, slots).await {
                 (marked, marked_write) = (Some(mark.position()), write);
+                known_rings = Some(rings);
             }
         }
         tokio::time::sleep(INTERVAL).await;
@@ -100,11 +96,11 @@ async fn mark(replica: &Replica) -> TaskResult {
 /// A mark and its last write. Reads linearizably, because a deposed or replaying leader has an
 /// outdated revision.
 async fn current(replica: &Replica) -> Option<(TimeMark, Option<u64>)> {
-    let started = unix_milliseconds();
+    let started = replica.time().await;
     replica.gate.pass().await.ok()?;
     // In this order, so that a mark never has a revision from after its time.
     let position = replica.store.newest_change();
     let write = replica.cluster.write_index(position.revision);
-    let time = unix_milliseconds();
+    let time = replica.time().await;
     (time - started < READ_AGE_MAX).then_some((TimeMark::new(position, time), write))
 }

@@ -5,7 +5,7 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
 use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
-use quoin_state::cluster::{Feature, unix_milliseconds};
+use quoin_state::cluster::Feature;
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::{
@@ -381,7 +381,7 @@ impl Local {
     /// after this member's first call does not shorten it.
     pub(crate) fn window_left(&self) -> Duration {
         let (until, now) = (self.mark().way_back_until, Instant::now());
-        let left = u64::try_from(until.saturating_sub(unix_milliseconds())).unwrap_or(0);
+        let left = u64::try_from(until.saturating_sub(self.clock.now())).unwrap_or(0);
         let (left, mut end) = (Duration::from_millis(left), self.window_end.lock());
         end.take_if(|(known, _)| *known != until);
         let (_, end) = end.get_or_insert((until, now + left));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quoin_archive::{SEGMENT_BYTES, storage};
+use quoin_base::cluster_clock::ClusterClock;
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::volume::resolved;
@@ -124,11 +125,12 @@ pub(super) fn prepare(
     config: &ServerConfig,
     store: &Store,
     target: Option<ArchiveTarget>,
+    clock: ClusterClock,
 ) -> Option<Arc<Archive>> {
     let (settings, target) = config.extended().archive.clone().zip(target)?;
     store.start_journal(target.journal_bytes);
     let urls = texts(&config.advertise_peer_urls);
-    let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
+    let mut archive = Archive::new(settings, target, clock, config.force_new_cluster, urls);
     let is_managed = config.extended().manages_membership;
     if is_managed {
         archive.sites = super::managed::restore_flags::sites(config);

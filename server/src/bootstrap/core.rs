@@ -11,6 +11,7 @@ use std::{
 
 use quoin_base::{
     budget::Budgets,
+    cluster_clock::ClusterClock,
     config::{FeatureGate, Quota, ServerConfig},
     error_chain::error_chain,
     task_set::TaskSet,
@@ -22,6 +23,7 @@ use quoin_raft::{Node, ProposeError, ReadIndexError, transport::Transport};
 use quoin_state::{
     apply::{Applier, Pace, Parts, PinLimit, run_compactions},
     cluster::Rules,
+    cluster::unix_milliseconds,
     proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
     replica::Replica,
     watch::Hub,
@@ -100,8 +102,12 @@ impl Plan {
         if let Some(quota_bytes) = parts.quota_bytes {
             stores.backend.keep_below(quota_bytes);
         }
+        // A simulation brings its wall clock with the archive's other surroundings.
+        let wall_clock = target.as_ref().map(|it| Arc::clone(&it.clock));
+        let clock = ClusterClock::new(wall_clock.unwrap_or_else(|| Arc::new(unix_milliseconds)));
         Self {
             peer_calls: PeerCalls {
+                clock: clock.clone(),
                 cluster: stores.cluster.clone(),
                 alarms: stores.alarms.clone(),
                 backend: stores.backend.clone(),
@@ -110,7 +116,7 @@ impl Plan {
                 runtime: tokio::runtime::Handle::current(),
             },
             observers: Arc::new(observers),
-            archive: archive::prepare(config, &stores.store, target),
+            archive: archive::prepare(config, &stores.store, target, clock),
             has_run: parts.applied.index() > 0,
             parts,
             budgets,
@@ -149,6 +155,7 @@ impl Plan {
             node: node.clone(),
             proposer,
             gate,
+            clock: self.peer_calls.clock.clone(),
             leader,
             quota_bytes: self.parts.quota_bytes,
             has_source: source.is_some(),

@@ -112,6 +112,11 @@ fn state_gauges(member: &Arc<Scraped>) {
         |it| (it.backend.damage().is_some() || it.quarantine.remembers_damage()).into(),
     );
     add(
+        "quoin_clock_offset_seconds",
+        "How far this member's clock is ahead of its peers'; 0 while most are within a second of it.",
+        |it| it.clock.offset() as f64 / 1000.0,
+    );
+    add(
         "quoin_forked_peers",
         "Peers that have another history.",
         |it| it.node.forked_peers().len() as f64,

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
+use quoin_base::cluster_clock::ClusterClock;
 use quoin_base::stalls::{Part, Stalls};
 use quoin_raft::{Delays, LeaderHandler};
 use quoin_state::{alarm::Alarms, cluster::Cluster, replica::Tag};
@@ -23,6 +24,7 @@ pub(crate) struct PeerCalls {
     pub(crate) alarms: Alarms,
     pub(crate) backend: Backend,
     pub(crate) stalls: Stalls,
+    pub(crate) clock: ClusterClock,
     /// Set once Raft runs, because they stand on it.
     pub(crate) handlers: Arc<OnceLock<PeerHandlers>>,
     /// Runs the handlers, so that they do not hold up Raft's thread.
@@ -57,11 +59,17 @@ async fn answer(
             .into(),
         Tag::Move => handlers?.mover.clone().answer(body).await?,
         Tag::Release => own_release(),
+        Tag::Clock => Err("Raft's thread answers this call")?,
     })
 }
 
 impl LeaderHandler for PeerCalls {
     fn handle(&self, call: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        // At once, because a wait for a busy runtime would blur the reading.
+        if Tag::of(&call) == Some(Tag::Clock) {
+            let time = Bytes::copy_from_slice(&self.clock.own_time().to_le_bytes());
+            return Box::pin(async { Ok(time) });
+        }
         let handlers = Arc::clone(&self.handlers);
         // Detached: bounded by the calls in flight, and ends with its answer.
         let task = self
@@ -81,7 +89,7 @@ impl LeaderHandler for PeerCalls {
     }
 
     fn is_for_any_member(&self, call: &[u8]) -> bool {
-        matches!(Tag::of(call), Some(Tag::Top | Tag::Release))
+        matches!(Tag::of(call), Some(Tag::Top | Tag::Release | Tag::Clock))
     }
 
     fn published_name(&self, member: u64) -> Option<String> {

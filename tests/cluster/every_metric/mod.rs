@@ -8,6 +8,7 @@
 
 mod archive;
 mod budgets;
+mod clock;
 mod fork;
 mod key_file;
 mod logs;
@@ -39,6 +40,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(one_member::storage(&observer)),
         Box::pin(archive::its_objects_are_lost(&observer)),
         Box::pin(budgets::a_client_stalls(&observer)),
+        Box::pin(clock::it_is_behind(&observer)),
         Box::pin(fork::two_members_are_forced(&observer)),
         Box::pin(key_file::it_is_lost_and_found(&observer)),
         Box::pin(key_file::a_jwt_secret_is_lost(&observer)),

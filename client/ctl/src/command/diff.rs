@@ -10,7 +10,7 @@ use crate::flags::Flags;
 use crate::output::{self, pair_json, plain};
 use crate::past::comparison::{compare, key_of};
 use crate::past::decode::{Decoded, Decoder};
-use crate::past::moment::Moment;
+use crate::past::moment::{self, Moment};
 use crate::past::namespace::Namespace;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
@@ -27,6 +27,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let decoder = Decoder::of(flags, &["keys-only"])?;
     let later = Moment::of_past_flag(flags, "to")?;
     let client = connect::client(flags, Patience::Short).await?;
+    moment::check_clock(flags, &["from", "to"], &client).await?;
     let (key, range_end) = range(prefix.clone(), None, true, false);
     let request = DiffRequest {
         key,

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::output::{Format, Reply};
 use crate::past::decode::Decoder;
-use crate::past::moment::Moment;
+use crate::past::moment::{self, Moment};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let mut request = crate::request::get(flags)?;
@@ -19,6 +19,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let mut printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
     if let Some(moment) = moment {
+        moment::check_clock(flags, &["at"], &client).await?;
         request.revision = moment.revision(&client).await?;
     }
     let reply = match flags.switch("stream")? {

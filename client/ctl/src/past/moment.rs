@@ -10,11 +10,13 @@ use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, RevisionAtRe
 use quoin_offline::archive::{Position, Target};
 
 use super::zone;
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 
 /// Milliseconds by which the clock that gave a time may be ahead of this one.
 const CLOCK_SKEW_MAX: i64 = 5000;
+/// An age is not meant more exactly than to this part.
+const AGE_MARGIN_DIVISOR: i64 = 1000;
 
 const UNKNOWN_FORM: &str = "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, \
     10m or 2d, nor a file that exists";
@@ -109,6 +111,56 @@ impl Moment {
     }
 }
 
+/// Refuses an age or a time of day in one of the flags `names`, if it means another moment by the
+/// cluster's clock than by this machine's. Either clock may be the wrong one.
+pub(crate) async fn check_clock(
+    flags: Flags<'_>,
+    names: &[&str],
+    client: &Client,
+) -> Result<(), Failure> {
+    for &name in names.iter().filter(|name| flags.is_given(name)) {
+        let (text, asked) = (flags.text(name), Local::now());
+        if !is_misread(text, asked, TimeDelta::days(36_500)) {
+            continue;
+        }
+        // etcd and releases before 0.12.19 do not tell their time.
+        let Ok(present) = client
+            .revision_at(RevisionAtRequest { time: i64::MAX })
+            .await
+        else {
+            return Ok(());
+        };
+        let (theirs, answered) = (present.marked_time, Local::now().max(asked));
+        let own = theirs.clamp(asked.timestamp_millis(), answered.timestamp_millis());
+        let lead = TimeDelta::try_milliseconds(theirs.saturating_sub(own));
+        if lead.is_none_or(|lead| is_misread(text, asked, lead)) {
+            return Err(Failure::new(
+                STATUS_ERROR,
+                format!(
+                    "--{name} {text:?}: this machine's clock shows {}, but the cluster's {}; correct \
+                 the wrong clock, or give a revision or a time with its date",
+                    time_text(own),
+                    time_text(theirs)
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a clock that is ahead of `now` by `lead` takes `text` for a clearly different time.
+fn is_misread(text: &str, now: DateTime<Local>, lead: TimeDelta) -> bool {
+    let other = now
+        .checked_add_signed(lead)
+        .map(|it| Moment::parse(text, it));
+    let (Ok(Moment::Time(time)), Some(Ok(Moment::Time(other)))) = (Moment::parse(text, now), other)
+    else {
+        return false;
+    };
+    let margin = (now.timestamp_millis() - time) / AGE_MARGIN_DIVISOR;
+    (time - other).abs() > margin.max(CLOCK_SKEW_MAX)
+}
+
 /// Warns that a time may have given too old a `revision`.
 pub(crate) async fn warn_if_copied(client: &Client, revision: i64) {
     if let Ok(status) = client.move_status(MoveStatusRequest {}).await
@@ -174,6 +226,24 @@ mod tests {
     use chrono::TimeZone as _;
 
     use super::*;
+
+    #[test]
+    fn only_a_time_that_the_difference_of_the_clocks_moves_is_misread() {
+        let now = Local.with_ymd_and_hms(2026, 1, 15, 12, 0, 0).unwrap();
+        for (text, lead_seconds, expected) in [
+            ("5m", 4, false),
+            ("5m", -600, true),
+            ("2d", 60, false),
+            ("2d", 600, true),
+            ("11:00", 600, false),
+            ("11:00", 86_400, true),
+            ("2026-01-15 11:00", 86_400, false),
+            ("17", 86_400, false),
+        ] {
+            let lead = TimeDelta::seconds(lead_seconds);
+            assert_eq!(is_misread(text, now, lead), expected, "{text} by {lead}");
+        }
+    }
 
     #[test]
     fn every_form_of_a_time_names_the_same_moment() {

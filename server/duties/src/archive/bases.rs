@@ -82,7 +82,10 @@ async fn renew(worker: &Worker, due: Chain) -> Result<(), Error> {
     } = worker;
     let view = member.store.read();
     let end = Feed::open(&member.store, &view, due.last.to).map(|feed| feed.end());
-    let (to, mut time) = (end.map_err(quoin_archive::Error::from)?, archive.now());
+    let (to, mut time) = (
+        end.map_err(quoin_archive::Error::from)?,
+        member.time().await,
+    );
     if to == due.base.to {
         // The time orders two bases of one position.
         time = time.max(due.base.time + 1);

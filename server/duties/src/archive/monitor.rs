@@ -24,7 +24,7 @@ const UNCONFIRMED_MAX: (u32, Duration) = (10, Duration::from_secs(10));
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let mut before = member.mark();
     let (mut gap_began, mut least_in_use_bytes) = (None, u64::MAX);
-    let mut was_quarantined = false;
+    let (mut was_quarantined, mut unstamped_since) = (false, None);
     loop {
         // The stamps of a state that a repair has replaced may date positions that are yet to come.
         let is_quarantined = member.quarantine.is_active();
@@ -48,9 +48,14 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             );
         }
         gap_began = mark.is_in_gap.then(|| gap_began.unwrap_or(now));
-        let oldest = stamp(member, archive, &mark)
+        let stamped = stamp(member, archive, &mark).await;
+        // Changes also wait while this member does not know the time, and cannot stamp them.
+        let is_behind = member.store.newest_change() > mark.archived.unwrap_or_default();
+        let is_unstamped = is_behind && stamped.is_none() && member.clock.compared_now().is_none();
+        unstamped_since = is_unstamped.then(|| unstamped_since.unwrap_or(now));
+        let oldest = [stamped, unstamped_since, gap_began]
             .into_iter()
-            .chain(gap_began)
+            .flatten()
             .min();
         publish(
             archive,
@@ -148,22 +153,29 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
 }
 
 /// Updates the backlog, and returns the time of its oldest change.
-fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
+async fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
     let journal = member.store.journal()?;
-    // Read before the clock, so that a stamp never includes a change from after its time.
-    let position = member.store.newest_change();
     if let Some(archived) = mark.archived {
         journal.trim(archived);
-        if position > archived && !journal.covers(archived) {
-            add_time_marks(member, archive, archived);
-        }
+    }
+    // Read before the clock, so that a stamp never includes a change from after its time.
+    let position = member.store.newest_change();
+    let time = member.try_time().await;
+    if let Some(archived) = mark.archived.filter(|_| time.is_some())
+        && position > archived
+        && !journal.covers(archived)
+    {
+        add_time_marks(member, archive, archived);
     }
     let mut backlog = archive.backlog.lock();
-    if member.term().is_none() {
-        let marked_time = || member.cluster.last_mark().map_or(i64::MAX, |it| it.0.time);
-        backlog.follow(archive.now(), marked_time);
+    if let Some(time) = time {
+        if member.term().is_none() {
+            backlog.follow(time, || {
+                member.cluster.last_mark().map_or(i64::MAX, |it| it.time)
+            });
+        }
+        backlog.observe(position, time);
     }
-    backlog.observe(position, archive.now());
     backlog.trim(mark.archived.unwrap_or_default());
     backlog.oldest()
 }

@@ -179,6 +179,8 @@ impl Rounds<'_> {
             member, archive, ..
         } = self.worker;
         member.gate.pass().await?;
+        // The name of a new timeline and the ages of the marks depend on the time.
+        member.time().await;
         // This member may have applied the backlog late. It corrects its lag before it calls the
         // storage, which may be down.
         if std::mem::take(&mut self.is_first_survey)
@@ -239,16 +241,14 @@ impl Rounds<'_> {
 
     /// Begins a chain with a base of the present state. Whole objects reach `from`.
     async fn rebase(&self, timeline: Timeline, head: Head, from: Position) -> Result<Chain, Error> {
-        let Worker {
-            member, archive, ..
-        } = self.worker;
+        let member = &self.worker.member;
         self.worker.chain.send_replace(None);
         self.worker.requests.lock().stored_epoch = None;
         // A storage that refuses writes fails here, before history is held and the store is read.
         let head = self.write_head(&timeline, head).await?;
         self.commit(&timeline, ArchiveStep::Rebase(())).await?;
         let view = member.store.read();
-        let (to, time) = (view.position(), archive.now());
+        let (to, time) = (view.position(), member.time().await);
         let base = Object {
             to,
             from,
@@ -316,9 +316,10 @@ impl Rounds<'_> {
         if end == chain.last.to {
             return Ok((Vec::new(), true));
         }
+        let time = member.time().await;
         let mut stamps = {
             let mut backlog = archive.backlog.lock();
-            backlog.observe(end, archive.now());
+            backlog.observe(end, time);
             backlog.stamps()
         };
         if Some(chain.last.to) < member.mark().archived {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quoin_archive::{Kind, Object, Storage};
+use quoin_base::cluster_clock::ClusterClock;
 use quoin_base::{config::ArchiveConfig, error_chain::error_chain};
 use quoin_store::encryption::KeyFile;
 use tokio::sync::Notify;
@@ -22,7 +23,7 @@ pub struct ArchiveTarget {
     pub storage: Arc<dyn Storage>,
     /// The member replaces them when its key file changes.
     pub keys: Arc<Mutex<ArchiveKeys>>,
-    /// Returns the milliseconds since 1970.
+    /// This member's wall clock, in milliseconds since 1970.
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// The size at which a segment ends.
     pub segment_bytes: usize,
@@ -45,6 +46,7 @@ pub struct ArchiveKeys {
 pub struct Archive {
     pub(super) config: ArchiveConfig,
     pub(super) target: ArchiveTarget,
+    clock: ClusterClock,
     /// At most a second old.
     pub figures: Mutex<Figures>,
     pub(super) backlog: Mutex<Backlog>,
@@ -74,6 +76,7 @@ impl Archive {
     pub fn new(
         config: ArchiveConfig,
         target: ArchiveTarget,
+        clock: ClusterClock,
         must_branch: bool,
         peer_urls: Vec<String>,
     ) -> Self {
@@ -81,6 +84,7 @@ impl Archive {
             figures: Mutex::default(),
             config,
             target,
+            clock,
             backlog: Mutex::default(),
             wake: Notify::new(),
             must_branch: must_branch.into(),
@@ -99,8 +103,9 @@ impl Archive {
         !self.sites.is_empty()
     }
 
+    /// The cluster's time. A stamp needs `Replica::time`, which waits while that is in doubt.
     pub(super) fn now(&self) -> i64 {
-        (self.target.clock)()
+        self.clock.now()
     }
 
     pub(super) fn key(&self) -> Option<KeyFile> {

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quoin_proto::quoinpb::command::Request;
-use quoin_state::cluster::unix_milliseconds;
 use quoin_state::replica::{Phases, Replica};
 use tokio::time::sleep;
 
@@ -110,7 +109,7 @@ impl Duty {
                 let ages = state
                     .cluster
                     .timeline()
-                    .ages(unix_milliseconds(), Duration::MAX);
+                    .ages(self.replica.clock.now(), Duration::MAX);
                 let kept = ages
                     .iter()
                     .filter(|it| it.0 >= revision)

@@ -12,7 +12,6 @@ use quoin_proto::quoinapipb::{
 };
 use quoin_proto::quoinpb::command::Request;
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
-use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
 use quoin_state::proposal::{ApplyError, ProposalError};
 use quoin_state::replica::SurvivorNote;
@@ -315,7 +314,7 @@ impl Verb {
             .ok_or(Error::Fence("the stream of changes broke"))??;
         if following.source.is_etcd() && self.request.way_back_seconds > 0 {
             opening.way_back_until =
-                unix_milliseconds() + 1000 * i64::from(self.request.way_back_seconds);
+                self.local.clock.now() + 1000 * i64::from(self.request.way_back_seconds);
         }
         step(|| {
             failpoint!("move-before-open");

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_store::mvcc::change_set::Position;
 
-use super::time_marks::{Bank, SLOTS, TimeMark, write_index_of};
+use super::time_marks::{SLOTS, TimeMark, write_index_of};
 use super::{Cluster, State};
 
 /// More than are ever committed while a mark is on its way, unless the leader stalls.
@@ -70,9 +70,7 @@ impl State {
 
 /// `slot` with another position.
 fn moved(slot: &MemberAttributes, position: Position) -> Option<MemberAttributes> {
-    let slots =
-        TimeMark::new(position, TimeMark::parse(slot)?.time).attributes(Bank::of(slot), None);
-    slots.into_iter().find(|it| it.member_id == slot.member_id)
+    Some(TimeMark::new(position, TimeMark::parse(slot)?.time).attributes(slot.member_id, None))
 }
 
 impl Cluster {
@@ -143,9 +141,8 @@ mod tests {
         for (index, revision) in [(10, 5), (20, 5), (30, 8)] {
             cluster.note_write(index, revision);
         }
-        for slot in TimeMark::new(Position::of_revision(revision), 2000)
-            .attributes(Bank::default(), write_index)
-        {
+        let mark = TimeMark::new(Position::of_revision(revision), 2000);
+        for slot in cluster.mark_rings().place(mark, write_index) {
             cluster.publish_at(slot, 8, 40);
         }
         cluster.timeline().at(9000).unwrap().unwrap().revision
@@ -166,7 +163,7 @@ mod tests {
         let cluster = Cluster::default();
         for (revision, index, time) in [(4, 10, 1000), (5, 20, 100_000), (6, 30, 900_000)] {
             let mark = TimeMark::new(Position { revision, index }, time);
-            for slot in mark.attributes(Bank::default(), None) {
+            for slot in cluster.mark_rings().place(mark, None) {
                 cluster.publish_at(slot, 5, index + 1);
             }
         }
@@ -193,9 +190,8 @@ mod tests {
         let cluster = Cluster::default();
         let apply = |slot| cluster.publish_at(slot, 5, 70);
         let mark = TimeMark::new(Position::of_revision(6), 2000);
-        mark.attributes(Bank::default(), None)
-            .into_iter()
-            .for_each(apply);
+        let slots = cluster.mark_rings().place(mark, None);
+        slots.into_iter().for_each(apply);
         let dated = || cluster.timeline().at(9000).unwrap().unwrap().revision;
         let count = |confirmed_index| cluster.time_mark_corrections(confirmed_index).len();
         assert_eq!((dated(), count(69), count(70)), (5, 0, 3));

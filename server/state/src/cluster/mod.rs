@@ -34,6 +34,7 @@ mod archive_mark;
 pub mod archive_note;
 mod features;
 mod mark_corrections;
+mod mark_rings;
 pub mod origin;
 mod reconfiguration;
 mod time_marks;
@@ -53,8 +54,9 @@ use quoin_proto::{
 
 pub use archive_mark::{ArchiveCommand, ArchiveMark, ArchiveStep};
 pub use features::{Feature, announcement, upgrade_mark};
+pub use mark_rings::MarkRings;
 pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
-pub use time_marks::{Bank, TimeMark, unix_milliseconds};
+pub use time_marks::{TimeMark, unix_milliseconds};
 
 /// Row of [`quoin_store::backend::Table::Cluster`] that holds the feature level.
 pub(crate) const VERSION_ROW: &[u8] = b"clusterVersion";

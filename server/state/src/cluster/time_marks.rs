@@ -2,12 +2,7 @@
 //!
 //! Marks are always on, so a new kind of command would make every upgrade a one-way step. They
 //! travel like the announcements of `features` instead: as attributes under ids that no member
-//! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
-//! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
-//!
-//! A clock that has gone back would overwrite the very marks that show its jump, and one that is
-//! ahead those that it takes for old. So there are several *banks* of rings, and the leader goes on
-//! to the next one at each jump.
+//! has, which every release stores alike. `mark_rings` chooses the ids.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -16,14 +11,8 @@ use quoin_base::wall_time::{self, Ambiguous};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_store::{backend::TIME_MARK_ID, mvcc::change_set::Position};
 
-use super::{Cluster, State};
+use super::{Cluster, State, mark_rings};
 
-/// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
-const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
-const BANK_SLOTS: u64 = RINGS[0].1 + RINGS[1].1 + RINGS[2].1;
-const BANKS_COUNT: u64 = 4;
-/// A longer pause between two marks, in milliseconds, cannot be told from a jump ahead.
-const PAUSE_MAX: i64 = 600_000;
 pub(super) const SLOTS: RangeInclusive<u64> = TIME_MARK_ID..=TIME_MARK_ID | 0xffff;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
@@ -33,18 +22,8 @@ pub struct TimeMark {
     pub revision: i64,
     /// The index of its position, which dates leases and users for the archive; 0 without one.
     pub index: u64,
-    /// The leader's wall clock.
+    /// The cluster's time, as the leader knew it.
     pub time: i64,
-}
-
-/// One set of rings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Bank(u64);
-
-impl Bank {
-    pub(super) fn of(slot: &MemberAttributes) -> Self {
-        Self((slot.member_id - TIME_MARK_ID) / BANK_SLOTS % BANKS_COUNT)
-    }
 }
 
 /// The stored marks, in no order. Lookups do not assume that the leaders' clocks ascend.
@@ -71,32 +50,24 @@ impl TimeMark {
 
     /// The order in which marks were made. By time alone, one of a clock that went back would pass
     /// for the first of its revision.
-    fn order(&self) -> (Position, i64) {
+    pub(super) fn order(&self) -> (Position, i64) {
         (self.position(), self.time)
     }
 
-    /// The attributes that store this mark, one for each ring. By `write_index`, the last write
-    /// that it includes, every member can check the revision.
-    pub fn attributes(
-        self,
-        bank: Bank,
-        write_index: Option<u64>,
-    ) -> [MemberAttributes; RINGS.len()] {
+    /// The attributes that store this mark in `slot`. By `write_index`, the last write that it
+    /// includes, every member can check the revision.
+    pub(super) fn attributes(self, slot: u64, write_index: Option<u64>) -> MemberAttributes {
+        debug_assert!(SLOTS.contains(&slot));
         let indexes = match write_index {
             Some(write_index) => vec![self.index, write_index],
             None => Vec::from_iter((self.index > 0).then_some(self.index)),
         };
-        let mut next_ring = TIME_MARK_ID + bank.0 * BANK_SLOTS;
-        RINGS.map(|(slot_length, slots_count)| {
-            let member_id = next_ring + (self.time / slot_length).unsigned_abs() % slots_count;
-            next_ring += slots_count;
-            MemberAttributes {
-                member_id,
-                name: format!("{}@{}", self.revision, self.time),
-                // Releases before 0.8.1 read only the name, and would drop a longer one.
-                client_urls: indexes.iter().map(u64::to_string).collect(),
-            }
-        })
+        MemberAttributes {
+            member_id: slot,
+            name: format!("{}@{}", self.revision, self.time),
+            // Releases before 0.8.1 read only the name, and would drop a longer one.
+            client_urls: indexes.iter().map(u64::to_string).collect(),
+        }
     }
 
     pub(super) fn parse(slot: &MemberAttributes) -> Option<Self> {
@@ -119,10 +90,13 @@ pub(super) fn write_index_of(slot: &MemberAttributes) -> Option<u64> {
 }
 
 impl State {
-    fn marks(&self) -> impl Iterator<Item = (TimeMark, Bank)> {
-        self.attributes.range(SLOTS).filter_map(|(id, slot)| {
-            let mark = TimeMark::parse(self.corrections.of(*id).unwrap_or(slot))?;
-            Some((mark, Bank::of(slot)))
+    /// The stored marks by slot, with this member's corrections.
+    pub(super) fn marks(&self) -> impl Iterator<Item = (u64, TimeMark)> {
+        self.attributes.range(SLOTS).filter_map(|(&id, slot)| {
+            Some((
+                id,
+                TimeMark::parse(self.corrections.of(id).unwrap_or(slot))?,
+            ))
         })
     }
 }
@@ -130,23 +104,14 @@ impl State {
 impl Cluster {
     /// The marks that this member has applied.
     pub fn timeline(&self) -> Timeline {
-        Timeline(self.state.read().marks().map(|(mark, _)| mark).collect())
+        let stored = Vec::from_iter(self.state.read().marks());
+        Timeline(mark_rings::unbroken(&stored))
     }
 
-    /// The bank for a mark of `time`, if `bank` has a mark of `last_time` before it.
-    pub fn bank_after(&self, bank: Bank, last_time: Option<i64>, time: i64) -> Bank {
-        let step = last_time.map_or(0, |last| time.saturating_sub(last));
-        let next = Bank((bank.0 + 1) % BANKS_COUNT);
-        // Pauses must not lead back to a first pass that the clock has yet to repeat.
-        let is_past = |(mark, of): (TimeMark, Bank)| of != next || mark.time < time;
-        let moves_on = step < -wall_time::SKEW_MAX
-            || step > PAUSE_MAX && self.state.read().marks().all(is_past);
-        if moves_on { next } else { bank }
-    }
-
-    /// The mark that was made last, and where it is.
-    pub fn last_mark(&self) -> Option<(TimeMark, Bank)> {
-        self.state.read().marks().max_by_key(|it| it.0.order())
+    /// The mark that was made last.
+    pub fn last_mark(&self) -> Option<TimeMark> {
+        let state = self.state.read();
+        state.marks().map(|it| it.1).max_by_key(TimeMark::order)
     }
 }
 
@@ -220,10 +185,10 @@ mod tests {
     use super::*;
 
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
-        let (cluster, mut bank, mut last_time) = (Cluster::default(), Bank::default(), None);
+        let cluster = Cluster::default();
+        let mut rings = cluster.mark_rings();
         for (revision, time) in marks {
-            bank = cluster.bank_after(bank, last_time.replace(time), time);
-            let slots = TimeMark::new(Position::of_revision(revision), time).attributes(bank, None);
+            let slots = rings.place(TimeMark::new(Position::of_revision(revision), time), None);
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
@@ -269,8 +234,11 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_ahead_thins_no_earlier_marks() {
-        // Almost a day, so that it meets the slots of the last minute in two rings.
-        let second = |revision| revision + 86_340 * i64::from((101..150).contains(&revision));
+        // By almost an hour, so that its seconds are those of the first marks, and between pauses.
+        let second = |revision| match revision {
+            ..=100 => revision,
+            _ => revision + 3500 + (revision - 100) / 10 * 3590,
+        };
         let marks = timeline((1..200).map(|revision| (revision, second(revision) * 1000)));
         for revision in 1..=100 {
             assert_eq!(

@@ -35,6 +35,8 @@ pub enum Tag {
     Admit = 8,
     /// Asks any member for its release.
     Release = 9,
+    /// Asks any member for the time on its wall clock.
+    Clock = 10,
 }
 
 impl Tag {
@@ -102,7 +104,7 @@ mod tests {
         assert_eq!(
             Vec::from_iter(tags).join(", "),
             "1 KeepAlive, 2 TimeToLive, 3 Reconfigure, 4 Digests, 5 Hash, 6 Top, 7 Move, 8 Admit, \
-             9 Release"
+             9 Release, 10 Clock"
         );
     }
 }

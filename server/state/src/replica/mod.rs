@@ -3,10 +3,11 @@
 mod calls;
 mod survivor;
 mod terms;
+mod time;
 
 use std::{ops::Deref, time::Duration};
 
-use quoin_base::{budget::Client, task_set::TaskSet};
+use quoin_base::{budget::Client, cluster_clock::ClusterClock, task_set::TaskSet};
 use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use quoin_proto::{etcdserverpb::Member, quoinapipb::MovePhase};
 use quoin_raft::{Node, Quorums};
@@ -36,6 +37,7 @@ pub struct Replica {
     pub node: Node,
     pub proposer: Proposer,
     pub gate: ReadGate,
+    pub clock: ClusterClock,
     /// A leader in quarantine is none here.
     pub leader: watch::Receiver<LeaderView>,
     pub quota_bytes: Option<u64>,

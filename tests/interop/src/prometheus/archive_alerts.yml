@@ -50,6 +50,7 @@ tests:
     input_series:
       - {series: 'quoin_forked_peers{job="split"}', values: 1+0x2600}
       - {series: 'quoin_backend_damaged{job="rotten"}', values: 1+0x2600}
+      - {series: 'quoin_clock_offset_seconds{job="slow"}', values: -600+0x2600}
       - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
       - {series: 'quoin_backend_step_seconds{job="hung"}', values: 0+240x2600}
@@ -65,6 +66,7 @@ tests:
       - {series: 'quoin_backend_step_seconds{job="busy"}', values: 2+0x2600}
       - {series: 'quoin_volume_available_bytes{job="roomy"}', values: 200000000+0x2600}
       - {series: 'quoin_forked_peers{job="healed"}', values: 1+0x10 0+0x2600}
+      - {series: 'quoin_clock_offset_seconds{job="set"}', values: 600+0x10 0+0x2600}
       - {series: 'quoin_set_aside_bytes{job="deleted"}', values: 9+0x10 0+0x2600}
       - {series: 'quoin_upgrade_finalized{job="final"}', values: 0+0x10 1+0x2600}
     promql_expr_test:
@@ -72,6 +74,7 @@ tests:
         eval_time: 169h
         exp_samples:
           - {labels: '{alertname="quoinBackendDamaged", job="rotten"}', value: 1}
+          - {labels: '{alertname="quoinClockDiffers", job="slow"}', value: 1}
           - {labels: '{alertname="quoinBackendStalls", job="hung"}', value: 1}
           - {labels: '{alertname="quoinMemberStalls", job="stuck"}', value: 1}
           - {labels: '{alertname="quoinSelfRepaired", job="today"}', value: 1}

@@ -17,7 +17,7 @@ use crate::flags::Flags;
 use crate::output::{self, plain};
 use crate::past::comparison::{compare, key_of};
 use crate::past::decode::Decoder;
-use crate::past::moment::Moment;
+use crate::past::moment::{self, Moment};
 use crate::past::namespace::Namespace;
 use plan::{BYTES_MAX, Plan, difference};
 
@@ -47,6 +47,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let mut config = connect::config(flags, Patience::Short)?;
     config.send_bytes_max = config.send_bytes_max.max(2 * BYTES_MAX);
     let client = connect::logged_in(flags, config).await?;
+    moment::check_clock(flags, &["to"], &client).await?;
     let past = match goal {
         Goal::Past(past) => past,
         Goal::Undelete(namespace) => namespace.before_deletion(flags, &client).await?,

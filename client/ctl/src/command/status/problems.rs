@@ -317,7 +317,7 @@ impl Findings {
         }
     }
 
-    /// Certificates, stalls and data set aside, which only the member's metrics show.
+    /// Certificates, the clock, stalls and data set aside, which only the member's metrics show.
     fn of_upkeep(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
         if metrics.is_set("quoin_audit_failing") {
@@ -326,6 +326,16 @@ impl Findings {
                 "audit-log",
                 format!("{name} cannot write its audit log"),
                 next,
+            );
+        }
+        let offset = metrics.value("quoin_clock_offset_seconds");
+        if let Some(offset) = offset.filter(|it| *it != 0.0) {
+            let side = if offset > 0.0 { "ahead of" } else { "behind" };
+            let problem = format!("{name}'s clock is {:.0} s {side} its peers'", offset.abs());
+            self.add(
+                "clock",
+                problem,
+                "check the time service (NTP) on all machines",
             );
         }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use quoin_base::key_range::KeyRange;
 use quoin_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue, quoinapipb as pb};
-use quoin_state::cluster::{TimeMark, unix_milliseconds};
+use quoin_state::cluster::TimeMark;
 use quoin_store::mvcc::{self, ReadTransaction, record::Record};
 use tonic::Status;
 
@@ -57,9 +57,12 @@ impl QuoinService {
         request: pb::HistoryRequest,
     ) -> Result<pb::HistoryResponse, Status> {
         let (header, cluster) = (self.context.header.clone(), self.context.cluster.clone());
-        let range = KeyRange::One(request.key.clone());
+        let (range, clock) = (
+            KeyRange::One(request.key.clone()),
+            self.context.clock.clone(),
+        );
         self.read(call, &range, move |view| {
-            let (timeline, now) = (cluster.timeline(), unix_milliseconds());
+            let (timeline, now) = (cluster.timeline(), clock.now());
             let first_marked = timeline.first_with(0).map(|mark| mark.revision);
             let (mut page, mut more) = (Page::new(request.limit, 1000), false);
             let last = Some(request.before_revision).filter(|before| *before > 0);
@@ -158,7 +161,16 @@ impl QuoinService {
         time: i64,
     ) -> Result<pb::RevisionAtResponse, Status> {
         let context = &self.context;
-        let asked = unix_milliseconds();
+        let asked = context.clock.now();
+        if time == i64::MAX {
+            context.linearize().await?;
+            let revision = context.store.revision();
+            return Ok(pb::RevisionAtResponse {
+                header: Some(context.header.with_revision(revision)),
+                revision,
+                marked_time: context.clock.now(),
+            });
+        }
         if time > asked + CLOCK_SKEW_MAX {
             return Err(status::future_time(asked));
         }

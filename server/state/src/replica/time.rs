@@ -1,0 +1,53 @@
+//! Reads the peers' clocks, so that this member knows the cluster's time.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::{Replica, Tag};
+
+/// Beyond what the links take. A dead peer holds up a round for this long.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+impl Replica {
+    /// The cluster's time, for a stamp. Waits while that is in doubt, as after a jump of the clock.
+    pub async fn time(&self) -> i64 {
+        loop {
+            if let Some(time) = self.try_time().await {
+                return time;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Like [`Self::time`], but gives up after one round.
+    pub async fn try_time(&self) -> Option<i64> {
+        if let Some(time) = self.clock.compared_now() {
+            return Some(time);
+        }
+        self.compare_clocks().await;
+        self.clock.compared_now()
+    }
+
+    /// Asks every peer for its time, once. Releases before 0.12.19 refuse, and do not count.
+    pub async fn compare_clocks(&self) {
+        // A member that starts before its peers must not take their silence for consent.
+        let has_quorum = self.node.status().leader.is_some();
+        let members = self.node.membership().into_iter().map(|it| it.id);
+        let peers = Vec::from_iter(members.filter(|id| *id != self.member_id));
+        let round = self.clock.begin_round(&peers);
+        let ask = |peer| async move {
+            let answer = self.node.request_member(peer, Tag::Clock.call(&[])).await;
+            if let Some(time) = answer.ok().and_then(|it| it.first_chunk().copied()) {
+                self.clock.note(round, peer, i64::from_le_bytes(time));
+            }
+        };
+        let limit = ANSWER_WAIT_MAX + 3 * self.node.commit_delay();
+        let _ = timeout(limit, join_all(peers.iter().copied().map(ask))).await;
+        if has_quorum {
+            self.clock.end_round(round);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! One member of three has a wrong clock.
+
+use chrono::DateTime;
+use quoin_tests::cluster::Options;
+
+use super::{clock::now, fixture::Site};
+use crate::status_cli::wait_status;
+use crate::support::{CALM, put};
+use crate::wrong_marks::marked;
+
+const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
+
+/// The true times at which the cluster had certain revisions.
+#[derive(Default)]
+struct Record(Vec<(i64, i64)>);
+
+impl Record {
+    async fn write(&mut self, site: &Site) {
+        let revision = put(&site.cluster, 0, "key", "value").await;
+        site.wait_archived().await;
+        let time = marked(&site.cluster, 0, || now() - 10, |it| it == revision).await;
+        self.0.push((time, revision));
+        // The next mark would replace one of the same second.
+        marked(&site.cluster, 0, || now() - 1100, |it| it == revision).await;
+    }
+
+    fn check(&self, site: &Site) {
+        for &(time, revision) in &self.0 {
+            let time = DateTime::from_timestamp_millis(time).unwrap().to_rfc3339();
+            let extracted = site.json(&format!("archive extract archive a.db --to={time}"));
+            assert_eq!(extracted["revision"], revision);
+            for position in 0..3 {
+                let line = format!("get key --at={time}");
+                let (_, told) = site.run_at(&site.cluster.url(position), &line, 0);
+                assert!(told.contains(&format!("revision {revision},")), "{told}");
+            }
+        }
+    }
+}
+
+fn shift(site: &Site, position: usize, minutes: i64) {
+    let control = site.cluster.control(position).unwrap();
+    control.shift_clock(minutes * MINUTE_NANOSECONDS).unwrap();
+}
+
+#[tokio::test]
+async fn the_jumps_of_a_leaders_clock_misdate_nothing() {
+    let site = Site::start(Options::new(3).interposed().flags([CALM[0]])).await;
+    let (leader, mut record) = (site.cluster.wait_leader().await.unwrap(), Record::default());
+    for minutes in [0, -10, 59, 24 * 60, 0] {
+        shift(&site, leader, minutes);
+        record.write(&site).await;
+    }
+    record.check(&site);
+}
+
+#[tokio::test]
+async fn a_member_that_starts_with_a_wrong_clock_is_reported_and_misdates_nothing() {
+    let mut site = Site::start(Options::new(3).interposed().flags([CALM[0]])).await;
+    let mut record = Record::default();
+    for (minutes, side) in [(-10, "behind"), (24 * 60, "ahead of")] {
+        record.write(&site).await;
+        let wrong = (site.cluster.wait_leader().await.unwrap() + 1) % 3;
+        site.cluster.terminate(wrong).await.unwrap();
+        shift(&site, wrong, minutes);
+        site.cluster.start_member(wrong).unwrap();
+        site.cluster.wait_ready().await.unwrap();
+        let id = site.cluster.member_id(0, wrong).await.unwrap();
+        let leader = site.cluster.url(site.cluster.wait_leader().await.unwrap());
+        site.run_at(&leader, &format!("move-leader {id:x}"), 0);
+        record.write(&site).await;
+
+        let report = wait_status(&site.cluster, "", 1, &["clock"]).await;
+        let told = format!("clock is {} s {side} its peers'", minutes.abs() * 60);
+        assert!(report.to_string().contains(&told), "{report}");
+        shift(&site, wrong, 0);
+        wait_status(&site.cluster, "", 0, &[]).await;
+    }
+    record.write(&site).await;
+    record.check(&site);
+}
+
+#[tokio::test]
+async fn an_age_is_refused_while_the_callers_clock_differs_from_the_clusters() {
+    let site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put key value"]).await;
+    shift(&site, 0, 10);
+    for line in [
+        "get key --at=1s",
+        "diff k --from=2 --to=1s",
+        "revert key --yes --to=1s",
+    ] {
+        site.says(line, 1, "this machine's clock shows");
+    }
+    site.run("diff k --from=2", 0);
+}
