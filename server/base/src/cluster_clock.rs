@@ -144,13 +144,11 @@ impl ClusterClock {
         self.state.lock().peers.insert(peer, reading);
     }
 
-    /// All peers have answered, or had their time for it.
-    pub fn end_round(&self, round: Reading) {
+    /// All peers have had their time to answer. Unless a quorum has, silence is not consent.
+    pub fn end_round(&self, round: Reading, has_quorum: bool) {
         let (mut state, own) = (self.state.lock(), self.read_own());
-        if state
-            .majority(own)
-            .is_some_and(|it| it.asked >= round.asked)
-        {
+        let agreed = state.majority(own).filter(|it| it.asked >= round.asked);
+        if has_quorum && agreed.is_some() {
             state.undecided_since = None;
         } else if state.undecided_since.get_or_insert(round.asked).elapsed() < PATIENCE {
             return;
@@ -214,7 +212,9 @@ mod tests {
                     self.clock.note(round, peer, self.true_time() + error);
                 }
             }
-            self.clock.end_round(round);
+            let heard_count = 1 + errors.iter().flatten().count();
+            self.clock
+                .end_round(round, 2 * heard_count > errors.len() + 1);
         }
 
         fn true_time(&self) -> i64 {
@@ -279,8 +279,10 @@ mod tests {
     async fn two_members_that_differ_wait_a_while_for_the_third() {
         for (third, error) in [(Some(0), 0), (None, HOUR)] {
             let member = Member::new(HOUR);
-            member.round(&[Some(0), None]);
-            assert_eq!(member.stamp_error(), None);
+            for second in [None, Some(0)] {
+                member.round(&[second, None]);
+                assert_eq!(member.stamp_error(), None);
+            }
             advance(PATIENCE).await;
             member.round(&[Some(0), third]);
             assert_eq!(member.stamp_error(), Some(error));

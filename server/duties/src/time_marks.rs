@@ -1,4 +1,4 @@
-//! The leader marks the revision with the cluster's time, each second in which the revision has moved.
+//! The leader marks the revision with the cluster's time, each second in which it has moved.
 //!
 //! With an archive it also marks changes of leases and users. A later leader may have applied them
 //! late, and would otherwise archive them under that time.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoin_raft::ForwardError;
 use tokio::time::{sleep, timeout};
 
 use super::{Replica, Tag};
@@ -33,21 +34,29 @@ impl Replica {
 
     /// Asks every peer for its time, once. Releases before 0.12.19 refuse, and do not count.
     pub async fn compare_clocks(&self) {
-        // A member that starts before its peers must not take their silence for consent.
-        let has_quorum = self.node.status().leader.is_some();
+        let has_leader = self.node.status().leader.is_some();
         let members = self.node.membership().into_iter().map(|it| it.id);
         let peers = Vec::from_iter(members.filter(|id| *id != self.member_id));
         let round = self.clock.begin_round(&peers);
+        let limit = ANSWER_WAIT_MAX + 3 * self.node.commit_delay();
         let ask = |peer| async move {
-            let answer = self.node.request_member(peer, Tag::Clock.call(&[])).await;
-            if let Some(time) = answer.ok().and_then(|it| it.first_chunk().copied()) {
-                self.clock.note(round, peer, i64::from_le_bytes(time));
+            let asked = self.node.request_member(peer, Tag::Clock.call(&[]));
+            match timeout(limit, asked).await.ok()? {
+                Ok(answer) => {
+                    let time = i64::from_le_bytes(*answer.first_chunk()?);
+                    self.clock.note(round, peer, time);
+                    Some(peer)
+                }
+                Err(error) => matches!(error, ForwardError::Handler(_)).then_some(peer),
             }
         };
-        let limit = ANSWER_WAIT_MAX + 3 * self.node.commit_delay();
-        let _ = timeout(limit, join_all(peers.iter().copied().map(ask))).await;
-        if has_quorum {
-            self.clock.end_round(round);
+        let heard = join_all(peers.iter().copied().map(ask)).await;
+        // A member that starts before its peers must wait for them, however long that takes.
+        if has_leader {
+            let voters = self.node.voters();
+            let is_heard = |id: &&u64| **id == self.member_id || heard.contains(&Some(**id));
+            let heard_count = voters.iter().filter(is_heard).count();
+            self.clock.end_round(round, 2 * heard_count > voters.len());
         }
     }
 }
