@@ -3,10 +3,12 @@
 //! Time marks and the archive date changes by it, so that one wrong clock misdates nothing, not
 //! even the leader's. Each member keeps the last reading of every peer's clock, and lets it run on
 //! by its monotonic clock. So its own clock is outvoted from the moment of a jump, and a peer that
-//! has gone down still counts. Without a majority, a member has only its own clock.
+//! has gone down still counts. Without a majority, as while a member is replaced, the clock wins
+//! that continues the time agreed last. Failing that too, a member has only its own.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
+use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,6 +18,8 @@ const TOLERANCE: i64 = 1000;
 const DRIFT_DIVISOR: i64 = 2000;
 /// How long a member without a majority waits for more peers, which may be starting beside it.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// A peer that has been silent for longer may have had its clock corrected.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns a wall clock's milliseconds since 1970.
 pub type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -30,6 +34,8 @@ pub struct ClusterClock {
 #[derive(Debug, Default)]
 struct State {
     peers: BTreeMap<u64, Reading>,
+    /// The cluster's time in the last round that has decided it, here or else at a peer.
+    agreed: Option<Reading>,
     /// This member's clock when the last conclusive round began.
     compared: Option<Reading>,
     undecided_since: Option<Instant>,
@@ -41,6 +47,17 @@ pub struct Reading {
     time: i64,
     asked: Instant,
     answered: Instant,
+}
+
+/// Who has answered in a round, be it with a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turnout {
+    /// Too few to take their silence for consent.
+    Minority,
+    /// Most voters.
+    Quorum,
+    /// Every peer, so that waiting would add nothing.
+    All,
 }
 
 /// What a clock shows at present.
@@ -77,18 +94,33 @@ impl Estimate {
 }
 
 impl State {
-    /// The clock that most agree with: `own` if it is one, or else the best known of the peers'.
-    fn majority(&self, own: Reading) -> Option<Estimate> {
+    /// First `own`, and then the peers' clocks, from the one that is known best.
+    fn clocks(&self, own: Reading) -> Vec<Estimate> {
         let readings = std::iter::once(&own).chain(self.peers.values());
         let mut clocks = Vec::from_iter(readings.map(|it| it.estimate(own.answered)));
-        clocks[1..].sort_by_key(|it| it.latest.saturating_sub(it.earliest));
+        clocks[1..].sort_by_key(|it| (Reverse(it.asked), it.latest.saturating_sub(it.earliest)));
+        clocks
+    }
+
+    /// The first clock that most agree with.
+    fn majority(&self, own: Reading) -> Option<Estimate> {
+        let clocks = self.clocks(own);
         let votes = |time| clocks.iter().filter(|it| it.may_show(time)).count();
         let mut agreed = clocks.iter().filter(|it| 2 * votes(it.time) > clocks.len());
         agreed.next().copied()
     }
 
+    /// The clock that tells the cluster's time.
+    fn winner(&self, own: Reading) -> Option<Estimate> {
+        self.majority(own).or_else(|| {
+            let agreed = self.agreed?.estimate(own.answered);
+            let mut clocks = self.clocks(own).into_iter();
+            clocks.find(|it| agreed.may_show(it.time) || it.may_show(agreed.time))
+        })
+    }
+
     fn time(&self, own: Reading) -> i64 {
-        self.majority(own).map_or(own.time, |it| it.time)
+        self.winner(own).map_or(own.time, |it| it.time)
     }
 }
 
@@ -97,11 +129,6 @@ impl ClusterClock {
     pub fn new(own: WallClock) -> Self {
         let state = Arc::default();
         Self { own, state }
-    }
-
-    /// This member's wall clock, right or wrong.
-    pub fn own_time(&self) -> i64 {
-        (self.own)()
     }
 
     /// The cluster's time in milliseconds since 1970, as far as this member knows it.
@@ -118,14 +145,22 @@ impl ClusterClock {
     }
 
     /// The milliseconds by which this member's clock is ahead of the majority's, or without one, of
-    /// the nearest that differs. 0 while it is in the majority.
+    /// the nearest that differs and still answers. 0 while it is in the majority.
     pub fn offset(&self) -> i64 {
         let (state, own) = (self.state.lock(), self.read_own());
-        let ahead_of = |other: Estimate| own.time.saturating_sub(other.time);
-        let peers = state.peers.values().map(|it| it.estimate(own.answered));
-        let differing = peers.filter(|it| !it.may_show(own.time)).map(ahead_of);
-        let agreed = state.majority(own).map(ahead_of);
-        (agreed.or_else(|| differing.min_by_key(|it| it.unsigned_abs()))).unwrap_or(0)
+        let differs = |it: &Estimate| !it.may_show(own.time) && it.asked.elapsed() < SILENCE_MAX;
+        let other = state.majority(own).or_else(|| {
+            let differing = state.clocks(own).into_iter().filter(differs);
+            differing.min_by_key(|it| it.time.abs_diff(own.time))
+        });
+        other.map_or(0, |it| own.time.saturating_sub(it.time))
+    }
+
+    /// For a peer's round: this member's wall clock, and the time agreed last, if there is one.
+    pub fn answer(&self) -> Bytes {
+        let (agreed, own) = (self.state.lock().agreed, self.read_own());
+        let times = std::iter::once(own.time).chain(agreed.map(|it| it.estimate(own.asked).time));
+        times.flat_map(i64::to_le_bytes).collect()
     }
 
     /// Begins a round of questions to `peers`, and forgets all other members.
@@ -134,30 +169,45 @@ impl ClusterClock {
         self.read_own()
     }
 
-    /// `peer` has just answered that its clock shows `time`.
-    pub fn note(&self, round: Reading, peer: u64, time: i64) {
-        let reading = Reading {
-            time,
-            asked: round.asked,
-            answered: Instant::now(),
+    /// `peer` has just given its [`Self::answer`]. One that gives none no longer counts.
+    pub fn note(&self, round: Reading, peer: u64, mut answer: Bytes) {
+        let mut next = || {
+            Some(Reading {
+                time: answer.try_get_i64_le().ok()?,
+                asked: round.asked,
+                answered: Instant::now(),
+            })
         };
-        self.state.lock().peers.insert(peer, reading);
+        let mut state = self.state.lock();
+        match next() {
+            Some(reading) => state.peers.insert(peer, reading),
+            None => state.peers.remove(&peer),
+        };
+        state.agreed = state.agreed.or_else(next);
     }
 
-    /// All peers have had their time to answer. Unless a quorum has, silence is not consent.
-    pub fn end_round(&self, round: Reading, has_quorum: bool) {
+    /// All peers have had their time to answer.
+    pub fn end_round(&self, round: Reading, turnout: Turnout) {
         let (mut state, own) = (self.state.lock(), self.read_own());
-        let agreed = state.majority(own).filter(|it| it.asked >= round.asked);
-        if has_quorum && agreed.is_some() {
-            state.undecided_since = None;
-        } else if state.undecided_since.get_or_insert(round.asked).elapsed() < PATIENCE {
+        // Silent peers must not outvote a whole quorum, whose clocks may have been corrected since.
+        let is_silent = |asked: Instant| asked.elapsed() >= SILENCE_MAX && asked < round.asked;
+        if turnout != Turnout::Minority && state.winner(own).is_some_and(|it| is_silent(it.asked)) {
+            state.peers.retain(|_, it| !is_silent(it.asked));
+        }
+        let winner = state.winner(own).filter(|it| it.asked >= round.asked);
+        if let Some(winner) = winner.filter(|_| turnout != Turnout::Minority) {
+            let time = winner.time;
+            (state.agreed, state.undecided_since) = (Some(Reading { time, ..own }), None);
+        } else if turnout != Turnout::All
+            && state.undecided_since.get_or_insert(round.asked).elapsed() < PATIENCE
+        {
             return;
         }
         state.compared = Some(round);
     }
 
     fn read_own(&self) -> Reading {
-        let (time, now) = (self.own_time(), Instant::now());
+        let (time, now) = ((self.own)(), Instant::now());
         Reading {
             time,
             asked: now,
@@ -189,6 +239,10 @@ mod tests {
         began: Instant,
     }
 
+    fn answer(time: i64) -> Bytes {
+        Bytes::copy_from_slice(&time.to_le_bytes())
+    }
+
     impl Member {
         fn new(error: i64) -> Self {
             let (began, error) = (Instant::now(), Arc::new(AtomicI64::new(error)));
@@ -209,12 +263,16 @@ mod tests {
                 .begin_round(&Vec::from_iter(0..errors.len() as u64));
             for (peer, error) in (0..).zip(errors) {
                 if let Some(error) = error {
-                    self.clock.note(round, peer, self.true_time() + error);
+                    self.clock
+                        .note(round, peer, answer(self.true_time() + error));
                 }
             }
-            let heard_count = 1 + errors.iter().flatten().count();
-            self.clock
-                .end_round(round, 2 * heard_count > errors.len() + 1);
+            let turnout = match errors.iter().flatten().count() {
+                heard_count if heard_count == errors.len() => Turnout::All,
+                0 => Turnout::Minority,
+                _ => Turnout::Quorum,
+            };
+            self.clock.end_round(round, turnout);
         }
 
         fn true_time(&self) -> i64 {
@@ -242,8 +300,8 @@ mod tests {
         ] {
             let member = Member::new(own);
             member.round(&Vec::from_iter(peers.iter().copied().map(Some)));
-            let found = (member.clock.now(), member.clock.offset());
-            assert_eq!(found, (error, offset), "{own} beside {peers:?}");
+            let found = (member.stamp_error(), member.clock.offset());
+            assert_eq!(found, (Some(error), offset), "{own} beside {peers:?}");
         }
     }
 
@@ -258,9 +316,66 @@ mod tests {
         // The live peer has drifted from this member's monotonic clock.
         member.round(&[None, Some(5000)]);
         assert_eq!(member.stamp_error(), Some(5000));
-        // It is forgotten once it is removed.
-        member.round(&[Some(0)]);
-        assert_eq!(member.clock.state.lock().peers.len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_peer_decides_at_once_while_the_near_one_is_down() {
+        let member = Member::new(0);
+        member.round(&[Some(0), Some(0)]);
+        advance(Duration::from_secs(1)).await;
+        member.error.store(HOUR, Relaxed);
+        let round = member.clock.begin_round(&[0, 1]);
+        advance(Duration::from_millis(100)).await;
+        member.clock.note(round, 1, answer(1050));
+        member.clock.end_round(round, Turnout::Quorum);
+        assert_eq!(member.stamp_error(), Some(50));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wrong_clock_stays_outvoted_while_a_member_is_replaced() {
+        let member = Member::new(HOUR);
+        for peers in [&[Some(0), Some(0)][..], &[Some(0)], &[Some(0), None]] {
+            member.round(peers);
+            assert_eq!(
+                (member.stamp_error(), member.clock.offset()),
+                (Some(0), HOUR)
+            );
+            advance(2 * PATIENCE).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_starts_beside_one_peer_learns_which_time_was_agreed() {
+        for (own, peers_own) in [(HOUR, 0), (0, HOUR)] {
+            let (member, peer) = (Member::new(own), Member::new(peers_own));
+            peer.round(&[Some(0), Some(0)]);
+            let round = member.clock.begin_round(&[0, 1]);
+            member.clock.note(round, 0, peer.clock.answer());
+            member.clock.end_round(round, Turnout::Quorum);
+            assert_eq!(member.stamp_error(), Some(0));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_learner_that_is_down_does_not_keep_the_only_voter_from_a_corrected_clock() {
+        let member = Member::new(HOUR);
+        member.round(&[Some(HOUR)]);
+        advance(SILENCE_MAX).await;
+        member.error.store(0, Relaxed);
+        let round = member.clock.begin_round(&[0]);
+        member.clock.end_round(round, Turnout::Quorum);
+        assert_eq!((member.stamp_error(), member.clock.offset()), (Some(0), 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_that_were_rolled_back_no_longer_vote() {
+        let member = Member::new(HOUR);
+        member.round(&[Some(HOUR), Some(HOUR)]);
+        member.error.store(0, Relaxed);
+        let round = member.clock.begin_round(&[0, 1]);
+        (0..2).for_each(|peer| member.clock.note(round, peer, Bytes::new()));
+        member.clock.end_round(round, Turnout::All);
+        assert_eq!((member.stamp_error(), member.clock.offset()), (Some(0), 0));
     }
 
     #[tokio::test(start_paused = true)]
@@ -294,8 +409,8 @@ mod tests {
         let member = Member::new(0);
         let round = member.clock.begin_round(&[1, 2]);
         advance(Duration::from_secs(5)).await;
-        member.clock.note(round, 1, 100);
-        member.clock.note(round, 2, 4900);
+        member.clock.note(round, 1, answer(100));
+        member.clock.note(round, 2, answer(4900));
         assert_eq!((member.clock.now(), member.clock.offset()), (5000, 0));
     }
 }

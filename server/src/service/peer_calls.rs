@@ -67,8 +67,7 @@ impl LeaderHandler for PeerCalls {
     fn handle(&self, call: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         // At once, because a wait for a busy runtime would blur the reading.
         if Tag::of(&call) == Some(Tag::Clock) {
-            let time = Bytes::copy_from_slice(&self.clock.own_time().to_le_bytes());
-            return Box::pin(async { Ok(time) });
+            return Box::pin(std::future::ready(Ok(self.clock.answer())));
         }
         let handlers = Arc::clone(&self.handlers);
         // Detached: bounded by the calls in flight, and ends with its answer.

@@ -24,12 +24,12 @@ impl Record {
         marked(&site.cluster, 0, || now() - 1100, |it| it == revision).await;
     }
 
-    fn check(&self, site: &Site) {
+    fn check(&self, site: &Site, positions: &[usize]) {
         for &(time, revision) in &self.0 {
             let time = DateTime::from_timestamp_millis(time).unwrap().to_rfc3339();
             let extracted = site.json(&format!("archive extract archive a.db --to={time}"));
             assert_eq!(extracted["revision"], revision);
-            for position in 0..3 {
+            for &position in positions {
                 let line = format!("get key --at={time}");
                 let (_, told) = site.run_at(&site.cluster.url(position), &line, 0);
                 assert!(told.contains(&format!("revision {revision},")), "{told}");
@@ -51,7 +51,7 @@ async fn the_jumps_of_a_leaders_clock_misdate_nothing() {
         shift(&site, leader, minutes);
         record.write(&site).await;
     }
-    record.check(&site);
+    record.check(&site, &[0, 1, 2]);
 }
 
 #[tokio::test]
@@ -77,7 +77,23 @@ async fn a_member_that_starts_with_a_wrong_clock_is_reported_and_misdates_nothin
         wait_status(&site.cluster, "", 0, &[]).await;
     }
     record.write(&site).await;
-    record.check(&site);
+    record.check(&site, &[0, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_leaders_clock_stays_outvoted_while_a_member_is_replaced() {
+    let mut site = Site::start(Options::new(3).interposed().flags([CALM[0]])).await;
+    let (leader, mut record) = (site.cluster.wait_leader().await.unwrap(), Record::default());
+    shift(&site, leader, 24 * 60);
+    record.write(&site).await;
+    let lost = if leader == 2 { 1 } else { 2 };
+    let id = site.cluster.member_id(0, lost).await.unwrap();
+    site.cluster.kill(lost).unwrap();
+    site.run(&format!("member remove {id:x}"), 0);
+    for _ in 0..2 {
+        record.write(&site).await;
+    }
+    record.check(&site, &[0, leader]);
 }
 
 #[tokio::test]

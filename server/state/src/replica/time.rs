@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use quoin_base::cluster_clock::Turnout;
 use quoin_raft::ForwardError;
 use tokio::time::{sleep, timeout};
 
@@ -41,22 +43,25 @@ impl Replica {
         let limit = ANSWER_WAIT_MAX + 3 * self.node.commit_delay();
         let ask = |peer| async move {
             let asked = self.node.request_member(peer, Tag::Clock.call(&[]));
-            match timeout(limit, asked).await.ok()? {
-                Ok(answer) => {
-                    let time = i64::from_le_bytes(*answer.first_chunk()?);
-                    self.clock.note(round, peer, time);
-                    Some(peer)
-                }
-                Err(error) => matches!(error, ForwardError::Handler(_)).then_some(peer),
-            }
+            let answer = match timeout(limit, asked).await.ok()? {
+                Ok(answer) => answer,
+                Err(ForwardError::Handler(_)) => Bytes::new(),
+                Err(_) => return None,
+            };
+            self.clock.note(round, peer, answer);
+            Some(peer)
         };
         let heard = join_all(peers.iter().copied().map(ask)).await;
+        let voters = self.node.voters();
+        let is_heard = |id: &&u64| **id == self.member_id || heard.contains(&Some(**id));
+        let turnout = match 2 * voters.iter().filter(is_heard).count() > voters.len() {
+            true if heard.contains(&None) => Turnout::Quorum,
+            true => Turnout::All,
+            false => Turnout::Minority,
+        };
         // A member that starts before its peers must wait for them, however long that takes.
         if has_leader {
-            let voters = self.node.voters();
-            let is_heard = |id: &&u64| **id == self.member_id || heard.contains(&Some(**id));
-            let heard_count = voters.iter().filter(is_heard).count();
-            self.clock.end_round(round, 2 * heard_count > voters.len());
+            self.clock.end_round(round, turnout);
         }
     }
 }
