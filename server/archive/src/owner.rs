@@ -226,7 +226,8 @@ impl Owner {
     /// # Errors
     /// The storage failed.
     pub fn all_timelines(&self, storage: &Arc<dyn Storage>) -> Result<Vec<Timeline>, Error> {
-        Timeline::all_with(storage, self.named_timelines())
+        let listed = Timeline::all(storage)?;
+        Ok(Timeline::all_with(storage, listed, self.named_timelines()))
     }
 
     fn named_timelines(&self) -> impl Iterator<Item = &str> {

@@ -346,9 +346,17 @@ mod tests {
     #[test]
     fn a_known_timeline_is_visited_although_the_listing_lacks_it() {
         let own = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        own.write_superseded(1).unwrap();
         let known = [Timeline::new_id(2), own.id().to_owned(), "..".to_owned()];
         let others = own.others(known.iter()).unwrap();
         assert_eq!(Vec::from_iter(others.iter().map(Timeline::id)), [&known[0]]);
+    }
+
+    #[test]
+    fn a_listing_that_lacks_the_own_timeline_does_not_show_it_to_be_alone() {
+        let own = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        let looked = own.outlive_except(|_| Ok(false));
+        assert!(matches!(looked, Err(Error::Storage { .. })), "{looked:?}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! One history of one cluster in an archive: its folder, its head and its objects.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{io, ops::RangeInclusive, sync::Arc};
 
 use quoin_failpoint::{failpoint, planted};
 use quoin_store::mvcc::change_set::Position;
@@ -101,7 +101,7 @@ impl Timeline {
         failpoint!("archive-before-head", |text| Err(Error::storage(
             "write", &name
         )(
-            std::io::Error::other(text)
+            io::Error::other(text)
         )));
         document::write_json(self.storage(), &name, &head.encode(&self.id))
     }
@@ -181,25 +181,33 @@ impl Timeline {
         self.delete(segments)
     }
 
-    /// The listed timelines and the `named` ones, by id.
+    /// The `listed` timelines and the `named` ones, by id.
     pub(crate) fn all_with<'a>(
         storage: &Arc<dyn Storage>,
+        mut listed: Vec<Self>,
         named: impl Iterator<Item = &'a str>,
-    ) -> Result<Vec<Self>, Error> {
-        let mut all = Self::all(storage)?;
-        all.extend(named.map(|id| Self::new(Arc::clone(storage), id)));
-        all.sort_by(|one, other| one.id().cmp(other.id()));
-        all.dedup_by(|one, other| one.id() == other.id());
-        Ok(all)
+    ) -> Vec<Self> {
+        listed.extend(named.map(|id| Self::new(Arc::clone(storage), id)));
+        listed.sort_by(|one, other| one.id().cmp(other.id()));
+        listed.dedup_by(|one, other| one.id() == other.id());
+        listed
     }
 
-    /// The other timelines of the archive: the listed ones, and the `known` ones.
+    /// The other timelines of the archive: the listed ones, and the `known` ones. A listing that
+    /// lacks this one is an error, because it may hide a rival as well.
     pub(crate) fn others<'a>(
         &self,
         known: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<Self>, Error> {
+        let listed = Self::all(&self.storage)?;
+        if listed.iter().all(|it| it.id() != self.id()) {
+            let short = format!("the listing lacks timeline {}", self.id());
+            return Err(Error::storage("list", "the archive")(io::Error::other(
+                short,
+            )));
+        }
         let known = known.map(String::as_str).filter(|id| is_id(id));
-        let mut all = Self::all_with(&self.storage, known)?;
+        let mut all = Self::all_with(&self.storage, listed, known);
         all.retain(|it| it.id() != self.id());
         Ok(all)
     }
