@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, TimeDelta};
 use quoin_base::config::parse_unsigned_duration;
-use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, RevisionAtRequest};
+use quoin_client::{Client, Error};
 use quoin_offline::archive::{Position, Target};
+use tonic::Code;
 
 use super::zone;
 use crate::failure::{Failure, STATUS_ERROR};
@@ -123,12 +124,15 @@ pub(crate) async fn check_clock(
         if !is_misread(text, asked, TimeDelta::days(36_500)) {
             continue;
         }
-        // etcd and releases before 0.12.19 do not tell their time.
-        let Ok(present) = client
+        let present = match client
             .revision_at(RevisionAtRequest { time: i64::MAX })
             .await
-        else {
-            return Ok(());
+        {
+            // etcd and releases before 0.12.19 do not tell their time.
+            Err(Error::Server(it)) if matches!(it.code, Code::Unimplemented | Code::OutOfRange) => {
+                return Ok(());
+            }
+            present => present?,
         };
         let (theirs, answered) = (present.marked_time, Local::now().max(asked));
         let own = theirs.clamp(asked.timestamp_millis(), answered.timestamp_millis());
