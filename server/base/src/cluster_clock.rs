@@ -2,9 +2,9 @@
 //!
 //! Time marks and the archive date changes by it, so that one wrong clock misdates nothing, not
 //! even the leader's. Each member keeps the last reading of every peer's clock, and lets it run on
-//! by its monotonic clock. So its own clock is outvoted from the moment of a jump, and a peer that
-//! has gone down still counts. Without a majority, as while a member is replaced, the clock wins
-//! that continues the time agreed last. Failing that too, a member has only its own.
+//! by its monotonic clock, so its own clock is outvoted from the moment of a jump. Without a
+//! majority, as while a member is down or being replaced, the clock wins that continues the time
+//! agreed last. Failing that too, a member has only its own.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,11 +14,9 @@ use tokio::time::Instant;
 
 /// Milliseconds by which two clocks may differ and still agree. Source: etcd 3.7 warns beyond it.
 const TOLERANCE: i64 = 1000;
-/// Two clocks drift apart by less than one part in so many.
-const DRIFT_DIVISOR: i64 = 2000;
 /// How long a member without a majority waits for more peers, which may be starting beside it.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A peer that has been silent for longer may have had its clock corrected.
+/// A peer that has been silent for longer no longer counts, as its clock may have been corrected.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns a wall clock's milliseconds since 1970.
@@ -63,24 +61,18 @@ pub enum Turnout {
 /// What a clock shows at present.
 #[derive(Clone, Copy, Debug)]
 struct Estimate {
-    /// Errs on the late side, because a stamp must not precede its change.
-    time: i64,
     earliest: i64,
-    latest: i64,
+    /// The latest that it may show, because a stamp must not precede its change.
+    time: i64,
     asked: Instant,
 }
 
 impl Reading {
     fn estimate(&self, now: Instant) -> Estimate {
         let since = |at| i64::try_from(now.duration_since(at).as_millis()).unwrap_or(i64::MAX);
-        let (time, drift) = (
-            self.time.saturating_add(since(self.asked)),
-            since(self.asked) / DRIFT_DIVISOR,
-        );
         Estimate {
-            time,
-            earliest: self.time.saturating_add(since(self.answered) - drift),
-            latest: time.saturating_add(drift),
+            earliest: self.time.saturating_add(since(self.answered)),
+            time: self.time.saturating_add(since(self.asked)),
             asked: self.asked,
         }
     }
@@ -88,7 +80,7 @@ impl Reading {
 
 impl Estimate {
     fn may_show(&self, time: i64) -> bool {
-        (self.earliest.saturating_sub(TOLERANCE)..=self.latest.saturating_add(TOLERANCE))
+        (self.earliest.saturating_sub(TOLERANCE)..=self.time.saturating_add(TOLERANCE))
             .contains(&time)
     }
 }
@@ -98,7 +90,7 @@ impl State {
     fn clocks(&self, own: Reading) -> Vec<Estimate> {
         let readings = std::iter::once(&own).chain(self.peers.values());
         let mut clocks = Vec::from_iter(readings.map(|it| it.estimate(own.answered)));
-        clocks[1..].sort_by_key(|it| (Reverse(it.asked), it.latest.saturating_sub(it.earliest)));
+        clocks[1..].sort_by_key(|it| (Reverse(it.asked), it.time.saturating_sub(it.earliest)));
         clocks
     }
 
@@ -189,10 +181,10 @@ impl ClusterClock {
     /// All peers have had their time to answer.
     pub fn end_round(&self, round: Reading, turnout: Turnout) {
         let (mut state, own) = (self.state.lock(), self.read_own());
-        // Silent peers must not outvote a whole quorum, whose clocks may have been corrected since.
-        let is_silent = |asked: Instant| asked.elapsed() >= SILENCE_MAX && asked < round.asked;
-        if turnout != Turnout::Minority && state.winner(own).is_some_and(|it| is_silent(it.asked)) {
-            state.peers.retain(|_, it| !is_silent(it.asked));
+        // A member that is cut off keeps its readings, for the changes that arrive when it returns.
+        if turnout != Turnout::Minority {
+            let is_recent = |it: &Reading| round.asked.duration_since(it.asked) < SILENCE_MAX;
+            state.peers.retain(|_, it| is_recent(it));
         }
         let winner = state.winner(own).filter(|it| it.asked >= round.asked);
         if let Some(winner) = winner.filter(|_| turnout != Turnout::Minority) {
@@ -306,16 +298,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_that_is_down_still_helps_to_outvote_a_jump() {
+    async fn a_wrong_clock_stays_outvoted_however_long_a_peer_is_down() {
         let member = Member::new(0);
         member.round(&[Some(0), Some(0)]);
-        advance(Duration::from_secs(86_400)).await;
-        member.error.store(-HOUR, Relaxed);
-        assert_eq!(member.stamp_error(), None);
-        assert_eq!(member.clock.now(), member.true_time());
-        // The live peer has drifted from this member's monotonic clock.
-        member.round(&[None, Some(5000)]);
-        assert_eq!(member.stamp_error(), Some(5000));
+        member.error.store(-3000, Relaxed);
+        assert_eq!((member.stamp_error(), member.clock.now()), (None, 0));
+        for _ in 0..3 {
+            advance(Duration::from_secs(86_400)).await;
+            member.round(&[None, Some(0)]);
+            assert_eq!(
+                (member.stamp_error(), member.clock.offset()),
+                (Some(0), -3000)
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]

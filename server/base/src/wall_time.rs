@@ -67,6 +67,12 @@ impl JumpDetector {
     }
 }
 
+/// The time at the `earlier` instant, by a clock that shows `time` at `instant`.
+pub fn time_at(earlier: Instant, (time, instant): (i64, Instant)) -> i64 {
+    let between = instant.saturating_duration_since(earlier).as_millis();
+    time.saturating_sub(i64::try_from(between).unwrap_or(i64::MAX))
+}
+
 /// The last of `stamps` that is known by `time`. Each pairs a position with a time at which it had
 /// been reached, in milliseconds since 1970, and they ascend by position.
 ///

@@ -3,17 +3,28 @@
 //! With an archive it also marks changes of leases and users. A later leader may have applied them
 //! late, and would otherwise archive them under that time.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use quoin_base::wall_time::JumpDetector;
+use quoin_base::wall_time::{JumpDetector, time_at};
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
 use quoin_state::cluster::TimeMark;
 use quoin_state::replica::{Phases, Replica, TaskResult};
+use quoin_store::mvcc::change_set::Position;
+use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Milliseconds after which a linearizable read is too old to be marked.
 const READ_AGE_MAX: i64 = 3000;
+
+/// A mark without its time.
+#[derive(Clone, Copy)]
+struct Sample {
+    /// `None` before a cluster's first mark.
+    position: Option<Position>,
+    /// The index of the last write that it includes.
+    write: Option<u64>,
+}
 
 /// Runs until dropped.
 pub(super) async fn run(replica: Replica) {
@@ -60,47 +71,68 @@ async fn mark(replica: &Replica) -> TaskResult {
         cluster.review_time_marks(store.revision(), replica.node.status().applied_index);
         last = cluster.last_mark();
     }
-    let mut marked = last.map(|mark| mark.position());
-    let mut known_rings = None;
-    let last_write = || cluster.write_index(store.revision());
-    let mut marked_write = last_write();
-    let mut clock = JumpDetector::default();
+    let mut marked = Sample {
+        position: last.map(|mark| mark.position()),
+        write: cluster.write_index(store.revision()),
+    };
+    let (mut clock, mut known_rings) = (JumpDetector::default(), None);
     // The clock may go back before this term's first mark.
-    clock.observe(replica.time().await);
+    if let Some(time) = replica.try_time().await {
+        clock.observe(time);
+    }
+    // Changes go on while the members' clocks are in doubt, and are dated back afterwards.
+    let mut undated: Vec<(Sample, Instant)> = Vec::new();
     loop {
-        // If this leader is wrong, a write that changed nothing here may have at the others.
-        let may_have_missed = marked_write < last_write() && replica.is_in_doubt();
-        if (marked < Some(store.newest_change()) || may_have_missed)
-            && let Some((mut mark, write)) = current(replica).await
+        let newest = undated.last().map_or(marked, |it| it.0);
+        let sample = next_sample(replica, newest).await;
+        undated.extend(sample.map(|it| (it, Instant::now())));
+        if let Some(&(newest, _)) = undated.last()
+            && replica.try_time().await.is_some()
         {
-            // The indexes order the marks of a revision, and a restart forgets the last change's.
-            if let Some(last) = marked.filter(|it| it.revision == mark.revision) {
-                mark.index = mark.index.max(last.index);
-            }
+            let (instant, now) = (Instant::now(), replica.clock.now());
             // Without this mark, a jump during a pause in the writes would leave no trace.
-            let before = marked.zip(clock.observe(mark.time));
-            // A proposal that has failed may have been applied. `current` has waited for that.
+            let before = clock
+                .observe(now)
+                .map(|it| (marked, time_at(undated[0].1, (it, instant))));
+            let dated = undated
+                .drain(..)
+                .map(|(it, at)| (it, time_at(at, (now, instant))));
+            // A proposal that has failed may have been applied. `next_sample` has waited for that.
             let mut rings = known_rings.take().unwrap_or_else(|| cluster.mark_rings());
-            let before =
-                before.map(|(at, time)| rings.place(TimeMark::new(at, time), marked_write));
-            let slots = before.into_iter().flatten().chain(rings.place(mark, write));
-            if propose(replica, slots).await {
-                (marked, marked_write) = (Some(mark.position()), write);
-                known_rings = Some(rings);
+            let place = |(it, time): (Sample, i64)| {
+                Some(rings.place(TimeMark::new(it.position?, time), it.write))
+            };
+            let slots = before.into_iter().chain(dated).filter_map(place).flatten();
+            // One value for each slot, since the proposals have no order.
+            let slots = BTreeMap::from_iter(slots.map(|it| (it.member_id, it)));
+            if propose(replica, slots.into_values()).await {
+                (marked, known_rings) = (newest, Some(rings));
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// A mark and its last write. Reads linearizably, because a deposed or replaying leader has an
-/// outdated revision.
-async fn current(replica: &Replica) -> Option<(TimeMark, Option<u64>)> {
-    let started = replica.time().await;
+/// The store's state, if it has moved since `last`. Reads linearizably, because a deposed or
+/// replaying leader has an outdated revision.
+async fn next_sample(replica: &Replica, last: Sample) -> Option<Sample> {
+    let (cluster, store) = (&replica.cluster, &replica.store);
+    // If this leader is wrong, a write that changed nothing here may have at the others.
+    let may_have_missed =
+        last.write < cluster.write_index(store.revision()) && replica.is_in_doubt();
+    if last.position >= Some(store.newest_change()) && !may_have_missed {
+        return None;
+    }
+    let started = replica.clock.now();
     replica.gate.pass().await.ok()?;
-    // In this order, so that a mark never has a revision from after its time.
-    let position = replica.store.newest_change();
-    let write = replica.cluster.write_index(position.revision);
-    let time = replica.time().await;
-    (time - started < READ_AGE_MAX).then_some((TimeMark::new(position, time), write))
+    let mut position = store.newest_change();
+    // The indexes order the marks of a revision, and a restart forgets the last change's.
+    if let Some(last) = last.position.filter(|it| it.revision == position.revision) {
+        position.index = position.index.max(last.index);
+    }
+    let sample = Sample {
+        position: Some(position),
+        write: cluster.write_index(position.revision),
+    };
+    (replica.clock.now() - started < READ_AGE_MAX).then_some(sample)
 }

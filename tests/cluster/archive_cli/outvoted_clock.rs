@@ -97,6 +97,27 @@ async fn a_leaders_clock_stays_outvoted_while_a_member_is_replaced() {
 }
 
 #[tokio::test]
+async fn the_writes_of_a_wait_for_the_third_clock_are_dated_back() {
+    let mut site = Site::start(Options::new(3).interposed().flags([CALM[0]])).await;
+    site.cluster.kill_all().unwrap();
+    shift(&site, 1, -10);
+    for position in [0, 1] {
+        site.cluster.start_member(position).unwrap();
+    }
+    let mut record = Record::default();
+    for _ in 0..2 {
+        let revision = put(&site.cluster, 0, "key", "value").await;
+        // Nothing shows that the leader has noted the write, before the third member is back.
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        record.0.push((now(), revision));
+    }
+    site.cluster.start_member(2).unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    record.write(&site).await;
+    record.check(&site, &[0, 1, 2]);
+}
+
+#[tokio::test]
 async fn an_age_is_refused_while_the_callers_clock_differs_from_the_clusters() {
     let site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put key value"]).await;

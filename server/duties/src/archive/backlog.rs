@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX};
+use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX, time_at};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
@@ -20,6 +20,8 @@ pub(super) struct Backlog {
     /// The last position that this member has stamped.
     observed: Position,
     clock: JumpDetector,
+    /// The positions that were reached while the cluster's time was in doubt, ascending.
+    undated: Vec<(Position, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,27 +36,42 @@ struct Entry {
 impl Entry {
     /// Whether this member's clock was not behind at the stamp, given that it was right when it
     /// showed `time` at `instant`.
-    fn fits(&self, (time, instant): (i64, Instant)) -> bool {
-        let between = instant.saturating_duration_since(self.since).as_millis();
-        let expected = time.saturating_sub(i64::try_from(between).unwrap_or(i64::MAX));
-        expected.saturating_sub(self.stamp.time) <= TICKS_APART_MAX
+    fn fits(&self, right: (i64, Instant)) -> bool {
+        time_at(self.since, right).saturating_sub(self.stamp.time) <= TICKS_APART_MAX
     }
 }
 
 impl Backlog {
-    /// Stamps `position` with this member's clock, unless it has a stamp already.
-    pub(super) fn observe(&mut self, position: Position, time: i64) {
-        if (self.entries.last()).is_some_and(|last| last.stamp.position >= position) {
-            return;
+    /// Leaves the stamp of `position` to the next call of [`Self::observe`].
+    pub(super) fn postpone(&mut self, position: Position) {
+        if self.undated.last().is_none_or(|last| last.0 < position) {
+            self.undated.push((position, Instant::now()));
         }
-        let is_new = std::mem::replace(&mut self.observed, position) < position;
-        let unjumped = is_new.then(|| self.clock.observe(time)).flatten();
-        let times = unjumped.into_iter().chain([time]);
-        self.entries.extend(times.map(|time| Entry {
-            stamp: Stamp { position, time },
-            since: Instant::now(),
-            is_checked: false,
-        }));
+    }
+
+    /// Stamps `position` with the present `time`, unless it has a stamp already. Dates the
+    /// postponed positions back from there.
+    pub(super) fn observe(&mut self, position: Position, time: i64) {
+        self.postpone(position);
+        let (mut undated, instant) = (std::mem::take(&mut self.undated), Instant::now());
+        let stamped = self.entries.last().map(|last| last.stamp.position);
+        undated.retain(|it| Some(it.0) > stamped);
+        let Some(&(newest, _)) = undated.last() else {
+            return;
+        };
+        let is_new = std::mem::replace(&mut self.observed, newest) < newest;
+        let mut unjumped = is_new.then(|| self.clock.observe(time)).flatten();
+        for (position, since) in undated {
+            let times = unjumped.take().into_iter().chain([time]);
+            self.entries.extend(times.map(|time| Entry {
+                stamp: Stamp {
+                    position,
+                    time: time_at(since, (time, instant)),
+                },
+                since,
+                is_checked: false,
+            }));
+        }
         if self.entries.len() > STAMPS_MAX {
             let newest = self.entries.pop();
             let thinned = self.entries.iter().copied().step_by(2);
@@ -113,6 +130,7 @@ impl Backlog {
     /// Drops the stamps up to `archived`.
     pub(super) fn trim(&mut self, archived: Position) {
         self.entries.retain(|it| it.stamp.position > archived);
+        self.undated.retain(|it| it.0 > archived);
     }
 
     /// Oldest first.
@@ -122,7 +140,8 @@ impl Backlog {
 
     /// The instant of the oldest change.
     pub(super) fn oldest(&self) -> Option<Instant> {
-        self.entries.first().map(|it| it.since)
+        let dated = self.entries.first().map(|it| it.since);
+        dated.or(self.undated.first().map(|it| it.1))
     }
 }
 
@@ -166,6 +185,19 @@ mod tests {
         backlog.adopt([(1, 10), (5, 20)].map(stamp).to_vec(), 80);
         backlog.trim(Position::of_revision(1));
         assert_eq!(backlog.stamps(), [(5, 20), (9, 60)].map(stamp));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn postponed_positions_count_for_the_lag_and_are_dated_back() {
+        let (mut backlog, began) = (Backlog::default(), Instant::now());
+        for revision in [2, 2, 3] {
+            backlog.postpone(Position::of_revision(revision));
+            tokio::time::advance(Duration::from_secs(8)).await;
+        }
+        assert_eq!(backlog.oldest(), Some(began));
+        backlog.observe(Position::of_revision(4), 100_000);
+        let stamps = [(2, 76_000), (3, 92_000), (4, 100_000)];
+        assert_eq!(backlog.stamps(), stamps.map(stamp));
     }
 
     #[test]

@@ -24,7 +24,7 @@ const UNCONFIRMED_MAX: (u32, Duration) = (10, Duration::from_secs(10));
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let mut before = member.mark();
     let (mut gap_began, mut least_in_use_bytes) = (None, u64::MAX);
-    let (mut was_quarantined, mut unstamped_since) = (false, None);
+    let mut was_quarantined = false;
     loop {
         // The stamps of a state that a repair has replaced may date positions that are yet to come.
         let is_quarantined = member.quarantine.is_active();
@@ -48,14 +48,9 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             );
         }
         gap_began = mark.is_in_gap.then(|| gap_began.unwrap_or(now));
-        let stamped = stamp(member, archive, &mark).await;
-        // Changes also wait while this member does not know the time, and cannot stamp them.
-        let is_behind = member.store.newest_change() > mark.archived.unwrap_or_default();
-        let is_unstamped = is_behind && stamped.is_none() && member.clock.compared_now().is_none();
-        unstamped_since = is_unstamped.then(|| unstamped_since.unwrap_or(now));
-        let oldest = [stamped, unstamped_since, gap_began]
+        let oldest = stamp(member, archive, &mark)
             .into_iter()
-            .flatten()
+            .chain(gap_began)
             .min();
         publish(
             archive,
@@ -153,14 +148,14 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
 }
 
 /// Updates the backlog, and returns the time of its oldest change.
-async fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
+fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
     let journal = member.store.journal()?;
     if let Some(archived) = mark.archived {
         journal.trim(archived);
     }
     // Read before the clock, so that a stamp never includes a change from after its time.
     let position = member.store.newest_change();
-    let time = member.try_time().await;
+    let time = member.clock.compared_now();
     if let Some(archived) = mark.archived.filter(|_| time.is_some())
         && position > archived
         && !journal.covers(archived)
@@ -175,6 +170,8 @@ async fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Opt
             });
         }
         backlog.observe(position, time);
+    } else {
+        backlog.postpone(position);
     }
     backlog.trim(mark.archived.unwrap_or_default());
     backlog.oldest()

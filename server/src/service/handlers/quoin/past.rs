@@ -161,6 +161,11 @@ impl QuoinService {
         time: i64,
     ) -> Result<pb::RevisionAtResponse, Status> {
         let context = &self.context;
+        if context.clock.compared_now().is_none() {
+            context.linearize().await?;
+            // While the time is in doubt, the leader holds back its marks too.
+            context.time().await;
+        }
         let asked = context.clock.now();
         if time == i64::MAX {
             context.linearize().await?;
