@@ -1,6 +1,8 @@
 //! One member of three has a wrong clock.
 
 use chrono::DateTime;
+use quoin_client::{Client, Config};
+use quoin_proto::quoinapipb::RevisionAtRequest;
 use quoin_tests::cluster::Options;
 
 use super::{clock::now, fixture::Site};
@@ -99,12 +101,13 @@ async fn a_leaders_clock_stays_outvoted_while_a_member_is_replaced() {
 #[tokio::test]
 async fn the_writes_of_a_wait_for_the_third_clock_are_dated_back() {
     let mut site = Site::start(Options::new(3).interposed().flags([CALM[0]])).await;
+    let mut record = Record::default();
+    record.write(&site).await;
     site.cluster.kill_all().unwrap();
     shift(&site, 1, -10);
     for position in [0, 1] {
         site.cluster.start_member(position).unwrap();
     }
-    let mut record = Record::default();
     for _ in 0..2 {
         let revision = put(&site.cluster, 0, "key", "value").await;
         // Nothing shows that the leader has noted the write, before the third member is back.
@@ -112,6 +115,11 @@ async fn the_writes_of_a_wait_for_the_third_clock_are_dated_back() {
         record.0.push((now(), revision));
     }
     site.cluster.start_member(2).unwrap();
+    // This query arrives before the marks.
+    let client = Client::new(Config::new([site.cluster.url(0)])).unwrap();
+    let (time, revision) = record.0[1];
+    let found = client.revision_at(RevisionAtRequest { time }).await;
+    assert_eq!(found.unwrap().revision, revision);
     site.cluster.wait_ready().await.unwrap();
     record.write(&site).await;
     record.check(&site, &[0, 1, 2]);

@@ -1,10 +1,10 @@
 //! History, Diff, RevisionAt and List: linearizable reads in pages of bounded size.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
 use prost::Message;
-use quoin_base::key_range::KeyRange;
+use quoin_base::{key_range::KeyRange, wall_time::TICKS_APART_MAX};
 use quoin_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue, quoinapipb as pb};
 use quoin_state::cluster::TimeMark;
 use quoin_store::mvcc::{self, ReadTransaction, record::Record};
@@ -21,6 +21,7 @@ use crate::service::{
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Milliseconds by which a client's clock may be ahead when it asks for the present.
 const CLOCK_SKEW_MAX: i64 = 5000;
+const MARK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The items of one reply.
 struct Page<T> {
@@ -161,9 +162,9 @@ impl QuoinService {
         time: i64,
     ) -> Result<pb::RevisionAtResponse, Status> {
         let context = &self.context;
+        // This member's clock may just have started or jumped.
         if context.clock.compared_now().is_none() {
             context.linearize().await?;
-            // While the time is in doubt, the leader holds back its marks too.
             context.time().await;
         }
         let asked = context.clock.now();
@@ -180,7 +181,11 @@ impl QuoinService {
             return Err(status::future_time(asked));
         }
         context.linearize().await?;
-        let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
+        let revision = context.store.revision();
+        if time < asked {
+            self.wait_marked(revision, time).await?;
+        }
+        let timeline = context.cluster.timeline();
         // Also for the present, which this member may take from the clock that went back.
         let marked = timeline.at(time).map_err(status::ambiguous_time);
         let mark = match (time >= asked, timeline.lead_over(time)) {
@@ -200,6 +205,21 @@ impl QuoinService {
             revision: mark.revision,
             marked_time: mark.time,
         })
+    }
+
+    /// Waits for the marks that may date `revision` before `time`. The leader holds them back
+    /// while the clocks are in doubt.
+    async fn wait_marked(&self, revision: i64, time: i64) -> Result<(), Status> {
+        let is_last = |it: TimeMark| {
+            it.revision >= revision || time.saturating_sub(it.time) <= TICKS_APART_MAX
+        };
+        let marked = async {
+            while !self.context.cluster.last_mark().is_none_or(is_last) {
+                tokio::time::sleep(MARK_POLL_INTERVAL).await;
+            }
+        };
+        let waited = tokio::time::timeout(self.context.limits.timeout, marked).await;
+        waited.map_err(|_elapsed| status::timed_out())
     }
 
     /// Runs `work` off the connection's thread, between the two permission checks of a read.
