@@ -188,8 +188,12 @@ impl ClusterClock {
         }
         let winner = state.winner(own).filter(|it| it.asked >= round.asked);
         if let Some(winner) = winner.filter(|_| turnout != Turnout::Minority) {
-            let time = winner.time;
-            (state.agreed, state.undecided_since) = (Some(Reading { time, ..own }), None);
+            state.undecided_since = None;
+            // A clock that only members of older releases surround has agreed with nobody.
+            if !state.peers.is_empty() {
+                let time = winner.time;
+                state.agreed = Some(Reading { time, ..own });
+            }
         } else if turnout != Turnout::All
             && state.undecided_since.get_or_insert(round.asked).elapsed() < PATIENCE
         {
@@ -360,6 +364,20 @@ mod tests {
         let round = member.clock.begin_round(&[0]);
         member.clock.end_round(round, Turnout::Quorum);
         assert_eq!((member.stamp_error(), member.clock.offset()), (Some(0), 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wrong_clock_of_the_first_upgraded_member_does_not_pass_for_agreed() {
+        let (first, second) = (Member::new(HOUR), Member::new(0));
+        let beside_an_older_release = |member: &Member, answer| {
+            let round = member.clock.begin_round(&[0, 1]);
+            member.clock.note(round, 0, answer);
+            member.clock.note(round, 1, Bytes::new());
+            member.clock.end_round(round, Turnout::All);
+        };
+        beside_an_older_release(&first, Bytes::new());
+        beside_an_older_release(&second, first.clock.answer());
+        assert_eq!(second.stamp_error(), Some(0));
     }
 
     #[tokio::test(start_paused = true)]
