@@ -63,6 +63,16 @@ pub enum Error {
         /// The lock file.
         path: PathBuf,
     },
+    /// A segment lost its content while the log was open.
+    #[error(
+        "{} was truncated or overwritten while the member ran; find the job that did it, and then \
+         remove this member and add it anew, or run `quoinctl recover --plan` if no quorum is left",
+        path.display()
+    )]
+    Emptied {
+        /// The segment.
+        path: PathBuf,
+    },
     /// A segment lost its name while the log was open.
     #[error(
         "{} was deleted, moved or replaced while the member ran; start the member again if its \

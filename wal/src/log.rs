@@ -282,10 +282,10 @@ impl Log {
         self.shared.state.lock().failure.clone()
     }
 
-    /// Checks that every segment in use still has its name. Blocks, but delays no write.
+    /// Checks that every segment in use still has its name and header. Blocks, but delays no write.
     ///
     /// # Errors
-    /// One was deleted, moved or replaced. No later write completes successfully.
+    /// One was deleted, moved, replaced or truncated. No later write completes successfully.
     pub fn check_files(&self) -> Result<(), Error> {
         // No handle on a segment itself is kept, because that would put its recycling off.
         let state = self.shared.state.lock();
@@ -296,12 +296,15 @@ impl Log {
         for (sequence, path, file) in files {
             // A segment leaves the map before a purge renames or removes it.
             let is_in_use = || self.shared.state.lock().segments.contains_key(&sequence);
-            if file.is_displaced(&path) && is_in_use() {
-                let error = self
-                    .shared
-                    .displaced
-                    .get_or_init(|| Error::Displaced { path });
-                return Err(error.clone());
+            let error = if file.is_displaced(&path) {
+                Error::Displaced { path }
+            } else if crate::segment::has_lost_header(&*file) {
+                Error::Emptied { path }
+            } else {
+                continue;
+            };
+            if is_in_use() {
+                return Err(self.shared.displaced.get_or_init(|| error).clone());
             }
         }
         Ok(())

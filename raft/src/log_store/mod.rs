@@ -256,7 +256,7 @@ impl LogStore {
     /// Checks that the log's files still have their names. Blocks.
     ///
     /// # Errors
-    /// One was deleted, moved or replaced. The log takes no more writes.
+    /// One was deleted, moved, replaced or truncated. The log takes no more writes.
     pub fn check_files(&self) -> Result<(), Error> {
         Ok(self.shared.wal.check_files()?)
     }

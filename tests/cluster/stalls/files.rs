@@ -75,6 +75,22 @@ async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
 }
 
 #[tokio::test]
+async fn a_member_whose_log_is_truncated_stops_although_a_write_extends_it_again() {
+    let mut cluster = member("redb").await;
+    let files = files_under(&cluster.member(0).unwrap().data).into_iter();
+    for segment in files.filter(|path| path.extension().is_some_and(|it| it == "wal")) {
+        let length = fs::metadata(&segment).unwrap().len();
+        fs::File::create(segment).unwrap().set_len(length).unwrap();
+    }
+    let process = cluster.process(0).unwrap();
+    let status = process.wait_ended(DEADLINE).await.unwrap();
+    let last = process.output_end(1);
+    assert_eq!(status.code(), Some(1), "{last}");
+    assert!(last.contains(".wal was truncated"), "{last}");
+    cluster.kill(0).unwrap();
+}
+
+#[tokio::test]
 async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_write() {
     let mut cluster = member("redb").await;
     let data = cluster.member(0).unwrap().data.clone();

@@ -8,6 +8,7 @@ use crate::checksum;
 use crate::config::LogIdentity;
 use crate::error::Error;
 use crate::layout::{put, u32_at, u64_at};
+use crate::storage::StorageFile;
 
 /// Bytes before the first frame: one page.
 pub(crate) const HEADER_BYTES: u64 = 4096;
@@ -42,6 +43,13 @@ pub(crate) fn decode_header(
         expected: log_id,
         found,
     })
+}
+
+/// Whether `file` has lost its header, as by a truncation. Its length would not show that, because
+/// the next write extends it again. A read that fails proves nothing.
+pub(crate) fn has_lost_header(file: &dyn StorageFile) -> bool {
+    let mut magic = [0; MAGIC.len()];
+    file.read_at(0, &mut magic).is_ok() && magic != MAGIC
 }
 
 /// Whose log it is that `page` is the header of segment `sequence` of.
