@@ -4,7 +4,7 @@
 //! even the leader's. Each member keeps the last reading of every peer's clock, and lets it run on
 //! by its monotonic clock, so its own clock is outvoted from the moment of a jump. Without a
 //! majority, as while a member is down or being replaced, the clock wins that continues the time
-//! agreed last. Failing that too, a member has only its own.
+//! agreed last. Failing that too, most of those that answer decide, or else a member's own.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,6 +32,8 @@ pub struct ClusterClock {
 #[derive(Debug, Default)]
 struct State {
     peers: BTreeMap<u64, Reading>,
+    /// Those without a reading too.
+    peers_count: usize,
     /// The cluster's time in the last round that has decided it, here or else at a peer.
     agreed: Option<Reading>,
     /// This member's clock when the last conclusive round began.
@@ -85,6 +87,12 @@ impl Estimate {
     }
 }
 
+/// The first of `clocks` that more than half of `count` agree with.
+fn majority(clocks: &[Estimate], count: usize) -> Option<Estimate> {
+    let votes = |time| clocks.iter().filter(|it| it.may_show(time)).count();
+    clocks.iter().copied().find(|it| 2 * votes(it.time) > count)
+}
+
 impl State {
     /// First `own`, and then the peers' clocks, from the one that is known best.
     fn clocks(&self, own: Reading) -> Vec<Estimate> {
@@ -94,21 +102,20 @@ impl State {
         clocks
     }
 
-    /// The first clock that most agree with.
-    fn majority(&self, own: Reading) -> Option<Estimate> {
+    /// The clock that most members agree with, or else the one that continues their last agreement.
+    fn backed(&self, own: Reading) -> Option<Estimate> {
         let clocks = self.clocks(own);
-        let votes = |time| clocks.iter().filter(|it| it.may_show(time)).count();
-        let mut agreed = clocks.iter().filter(|it| 2 * votes(it.time) > clocks.len());
-        agreed.next().copied()
+        majority(&clocks, 1 + self.peers_count).or_else(|| {
+            let agreed = self.agreed?.estimate(own.answered);
+            let continues = |it: &Estimate| agreed.may_show(it.time) || it.may_show(agreed.time);
+            clocks.into_iter().find(continues)
+        })
     }
 
     /// The clock that tells the cluster's time.
     fn winner(&self, own: Reading) -> Option<Estimate> {
-        self.majority(own).or_else(|| {
-            let agreed = self.agreed?.estimate(own.answered);
-            let mut clocks = self.clocks(own).into_iter();
-            clocks.find(|it| agreed.may_show(it.time) || it.may_show(agreed.time))
-        })
+        let among_heard = || majority(&self.clocks(own), 1 + self.peers.len());
+        self.backed(own).or_else(among_heard)
     }
 
     fn time(&self, own: Reading) -> i64 {
@@ -136,16 +143,17 @@ impl ClusterClock {
         is_steady.then(|| state.time(own))
     }
 
-    /// The milliseconds by which this member's clock is ahead of the majority's, or without one, of
-    /// the nearest that differs and still answers. 0 while it is in the majority.
+    /// The milliseconds by which this member's clock is ahead of the cluster's time. If it tells
+    /// that time without most peers' support, those by which it is ahead of the nearest other.
     pub fn offset(&self) -> i64 {
         let (state, own) = (self.state.lock(), self.read_own());
-        let differs = |it: &Estimate| !it.may_show(own.time) && it.asked.elapsed() < SILENCE_MAX;
-        let other = state.majority(own).or_else(|| {
-            let differing = state.clocks(own).into_iter().filter(differs);
-            differing.min_by_key(|it| it.time.abs_diff(own.time))
-        });
-        other.map_or(0, |it| own.time.saturating_sub(it.time))
+        let (time, clocks) = (state.time(own), state.clocks(own));
+        let differs = |it: &&Estimate| !it.may_show(own.time) && it.asked.elapsed() < SILENCE_MAX;
+        let differing = Vec::from_iter(clocks.iter().filter(differs).map(|it| it.time));
+        let is_contested = time == own.time && 2 * differing.len() >= clocks.len();
+        let nearest = differing.into_iter().min_by_key(|it| it.abs_diff(own.time));
+        own.time
+            .saturating_sub(nearest.filter(|_| is_contested).unwrap_or(time))
     }
 
     /// For a peer's round: this member's wall clock, and the time agreed last, if there is one.
@@ -157,7 +165,9 @@ impl ClusterClock {
 
     /// Begins a round of questions to `peers`, and forgets all other members.
     pub fn begin_round(&self, peers: &[u64]) -> Reading {
-        self.state.lock().peers.retain(|id, _| peers.contains(id));
+        let mut state = self.state.lock();
+        state.peers.retain(|id, _| peers.contains(id));
+        state.peers_count = peers.len();
         self.read_own()
     }
 
@@ -186,12 +196,11 @@ impl ClusterClock {
             let is_recent = |it: &Reading| round.asked.duration_since(it.asked) < SILENCE_MAX;
             state.peers.retain(|_, it| is_recent(it));
         }
-        let winner = state.winner(own).filter(|it| it.asked >= round.asked);
-        if let Some(winner) = winner.filter(|_| turnout != Turnout::Minority) {
+        let is_fresh = state.winner(own).is_some_and(|it| it.asked >= round.asked);
+        if is_fresh && turnout != Turnout::Minority {
             state.undecided_since = None;
-            // A clock that only members of older releases surround has agreed with nobody.
-            if !state.peers.is_empty() {
-                let time = winner.time;
+            // Among members of older releases, a wrong clock can win without having been agreed on.
+            if let Some(Estimate { time, .. }) = state.backed(own) {
                 state.agreed = Some(Reading { time, ..own });
             }
         } else if turnout != Turnout::All
@@ -314,6 +323,18 @@ mod tests {
                 (member.stamp_error(), member.clock.offset()),
                 (Some(0), -3000)
             );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_wrong_clocks_of_five_stay_outvoted_while_two_right_ones_are_down() {
+        for (own, other) in [(0, HOUR), (HOUR, 0)] {
+            let member = Member::new(own);
+            member.round(&[Some(HOUR), Some(other), Some(0), Some(0)]);
+            advance(2 * PATIENCE).await;
+            member.round(&[Some(HOUR), Some(other), None, None]);
+            let found = (member.stamp_error(), member.clock.offset());
+            assert_eq!(found, (Some(0), own - other));
         }
     }
 
