@@ -4,7 +4,7 @@
 //! even the leader's. Each member keeps the last reading of every peer's clock, and lets it run on
 //! by its monotonic clock, so its own clock is outvoted from the moment of a jump. Without a
 //! majority, as while a member is down or being replaced, the clock wins that continues the time
-//! agreed last. Failing that too, most of those that answer decide, or else a member's own.
+//! agreed last. Failing that too, a member has only its own.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,12 +87,6 @@ impl Estimate {
     }
 }
 
-/// The first of `clocks` that more than half of `count` agree with.
-fn majority(clocks: &[Estimate], count: usize) -> Option<Estimate> {
-    let votes = |time| clocks.iter().filter(|it| it.may_show(time)).count();
-    clocks.iter().copied().find(|it| 2 * votes(it.time) > count)
-}
-
 impl State {
     /// First `own`, and then the peers' clocks, from the one that is known best.
     fn clocks(&self, own: Reading) -> Vec<Estimate> {
@@ -105,21 +99,17 @@ impl State {
     /// The clock that most members agree with, or else the one that continues their last agreement.
     fn backed(&self, own: Reading) -> Option<Estimate> {
         let clocks = self.clocks(own);
-        majority(&clocks, 1 + self.peers_count).or_else(|| {
+        let votes = |time| clocks.iter().filter(|it| it.may_show(time)).count();
+        let has_majority = |it: &Estimate| 2 * votes(it.time) > 1 + self.peers_count;
+        clocks.iter().copied().find(has_majority).or_else(|| {
             let agreed = self.agreed?.estimate(own.answered);
             let continues = |it: &Estimate| agreed.may_show(it.time) || it.may_show(agreed.time);
-            clocks.into_iter().find(continues)
+            clocks.iter().copied().find(continues)
         })
     }
 
-    /// The clock that tells the cluster's time.
-    fn winner(&self, own: Reading) -> Option<Estimate> {
-        let among_heard = || majority(&self.clocks(own), 1 + self.peers.len());
-        self.backed(own).or_else(among_heard)
-    }
-
     fn time(&self, own: Reading) -> i64 {
-        self.winner(own).map_or(own.time, |it| it.time)
+        self.backed(own).map_or(own.time, |it| it.time)
     }
 }
 
@@ -196,11 +186,13 @@ impl ClusterClock {
             let is_recent = |it: &Reading| round.asked.duration_since(it.asked) < SILENCE_MAX;
             state.peers.retain(|_, it| is_recent(it));
         }
-        let is_fresh = state.winner(own).is_some_and(|it| it.asked >= round.asked);
-        if is_fresh && turnout != Turnout::Minority {
+        let backed = state.backed(own);
+        // Among members of older releases, a wrong clock goes undisputed without being agreed on.
+        let is_undisputed = || state.clocks(own).iter().all(|it| it.may_show(own.time));
+        let is_decided = backed.map_or_else(is_undisputed, |it| it.asked >= round.asked);
+        if is_decided && turnout != Turnout::Minority {
             state.undecided_since = None;
-            // Among members of older releases, a wrong clock can win without having been agreed on.
-            if let Some(Estimate { time, .. }) = state.backed(own) {
+            if let Some(Estimate { time, .. }) = backed {
                 state.agreed = Some(Reading { time, ..own });
             }
         } else if turnout != Turnout::All
@@ -335,6 +327,16 @@ mod tests {
             member.round(&[Some(HOUR), Some(other), None, None]);
             let found = (member.stamp_error(), member.clock.offset());
             assert_eq!(found, (Some(0), own - other));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_clocks_of_five_overrule_nobody_before_there_was_a_majority() {
+        let member = Member::new(0);
+        for stamp_error in [None, Some(0)] {
+            member.round(&[Some(HOUR), Some(HOUR), None, None]);
+            assert_eq!(member.stamp_error(), stamp_error);
+            advance(PATIENCE).await;
         }
     }
 

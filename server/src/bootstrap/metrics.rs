@@ -113,7 +113,7 @@ fn state_gauges(member: &Arc<Scraped>) {
     );
     add(
         "quoin_clock_offset_seconds",
-        "How far this member's clock is ahead of its peers'; 0 while most are within a second of it.",
+        "How far this member's clock is ahead of its peers'; 0 while most agree with it.",
         |it| it.clock.offset() as f64 / 1000.0,
     );
     add(

@@ -3,7 +3,8 @@
 use chrono::DateTime;
 use quoin_client::{Client, Config};
 use quoin_proto::quoinapipb::RevisionAtRequest;
-use quoin_tests::cluster::Options;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
 
 use super::{clock::now, fixture::Site};
 use crate::status_cli::wait_status;
@@ -123,6 +124,31 @@ async fn the_writes_of_a_wait_for_the_third_clock_are_dated_back() {
     site.cluster.wait_ready().await.unwrap();
     record.write(&site).await;
     record.check(&site, &[0, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_member_whose_clock_is_disputed_answers_from_the_marks_alone() {
+    let mut cluster = Cluster::start(Options::new(3).interposed()).await.unwrap();
+    let first = put(&cluster, 0, "key", "first").await;
+    marked(&cluster, 0, || now() - 10, |it| it == first).await;
+    cluster.kill_all().unwrap();
+    cluster.start_member(0).unwrap();
+    cluster
+        .control(1)
+        .unwrap()
+        .shift_clock(-3_000_000_000)
+        .unwrap();
+    cluster.start_member(1).unwrap();
+    put(&cluster, 0, "key", "value").await;
+    let client = Client::new(Config::new([cluster.url(1)])).unwrap();
+    let is_dated = wait::until("an answer from the marks", wait::DEADLINE, async || {
+        let time = now() + 1000;
+        let found = client.revision_at(RevisionAtRequest { time }).await;
+        found
+            .map(|it| it.marked_time < time)
+            .map_err(|it| it.to_string())
+    });
+    assert!(is_dated.await.unwrap(), "it took the time for its present");
 }
 
 #[tokio::test]

@@ -121,6 +121,7 @@ pub(crate) async fn check_clock(
 ) -> Result<(), Failure> {
     for &name in names.iter().filter(|name| flags.is_given(name)) {
         let (text, asked) = (flags.text(name), Local::now());
+        // A revision, or a time with its date, is the same by any clock.
         if !is_misread(text, asked, TimeDelta::days(36_500)) {
             continue;
         }
@@ -141,8 +142,8 @@ pub(crate) async fn check_clock(
             return Err(Failure::new(
                 STATUS_ERROR,
                 format!(
-                    "--{name} {text:?}: this machine's clock shows {}, but the cluster's {}; correct \
-                 the wrong clock, or give a revision or a time with its date",
+                    "--{name} {text:?}: this machine's clock shows {}, but the cluster's {}; \
+                     correct the wrong clock, or give a revision or a time with its date",
                     time_text(own),
                     time_text(theirs)
                 ),

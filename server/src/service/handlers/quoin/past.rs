@@ -182,7 +182,9 @@ impl QuoinService {
         }
         context.linearize().await?;
         let revision = context.store.revision();
-        if time < asked {
+        // A clock that differs from the peers' cannot tell the present.
+        let is_present = time >= asked && context.clock.offset() == 0;
+        if !is_present {
             self.wait_marked(revision, time).await?;
         }
         let timeline = context.cluster.timeline();
@@ -191,7 +193,7 @@ impl QuoinService {
         let mark = match (time >= asked, timeline.lead_over(time)) {
             // This member's clock is clearly behind the leader's, and so may be the caller's.
             (true, Some(1000..)) => return Err(status::clock_behind(asked)),
-            (true, None) if marked.is_ok() => Some(TimeMark {
+            (_, None) if is_present && marked.is_ok() => Some(TimeMark {
                 revision,
                 index: 0,
                 time,
