@@ -26,7 +26,7 @@ use crate::fetch::Plan;
 use crate::metrics::{Metrics, add};
 use crate::pump::{Pump, Wake};
 use crate::recovery::recover;
-use crate::segment::{LOCK_FILE_NAME, Preallocator};
+use crate::segment::{LOCK_FILE_NAME, Preallocator, Segment, has_lost_header};
 use crate::state::State;
 use crate::storage::{LockGuard, Storage};
 use crate::writer::Writer;
@@ -282,23 +282,33 @@ impl Log {
         self.shared.state.lock().failure.clone()
     }
 
-    /// Checks that every segment in use still has its name and header. Blocks, but delays no write.
+    /// Checks that every segment in use or prepared still has its name and header. Blocks, but
+    /// delays no write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.
     pub fn check_files(&self) -> Result<(), Error> {
         // No handle on a segment itself is kept, because that would put its recycling off.
-        let state = self.shared.state.lock();
-        let files: Vec<_> = (state.segments.values().rev())
-            .map(|it| (it.sequence, it.path.clone(), Arc::clone(&it.file)))
-            .collect();
-        drop(state);
-        for (sequence, path, file) in files {
+        let describe = |it: &Arc<Segment>| (it.sequence, it.path.clone(), Arc::clone(&it.file));
+        let in_use = || {
+            let mut files = self.shared.preallocator.ready(describe);
+            files.extend(
+                self.shared
+                    .state
+                    .lock()
+                    .segments
+                    .values()
+                    .rev()
+                    .map(describe),
+            );
+            files
+        };
+        for (sequence, path, file) in in_use() {
             // A segment leaves the map before a purge renames or removes it.
-            let is_in_use = || self.shared.state.lock().segments.contains_key(&sequence);
+            let is_in_use = || in_use().iter().any(|it| it.0 == sequence);
             let error = if file.is_displaced(&path) {
                 Error::Displaced { path }
-            } else if crate::segment::has_lost_header(&*file) {
+            } else if has_lost_header(&*file) {
                 Error::Emptied { path }
             } else {
                 continue;

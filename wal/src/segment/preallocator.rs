@@ -132,6 +132,11 @@ impl Preallocator {
         }
     }
 
+    /// Passes each prepared segment that the writer has not taken to `describe`.
+    pub(crate) fn ready<T>(&self, describe: impl Fn(&Arc<Segment>) -> T) -> Vec<T> {
+        self.plan.lock().ready.iter().map(describe).collect()
+    }
+
     /// The next segment if it is ready.
     pub(crate) fn try_take(&self) -> Option<Arc<Segment>> {
         self.plan.lock().ready.pop_front()
