@@ -56,7 +56,10 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         let is_misdated = standing.is_owner()
             && !checked.is_failing
             && checked.succeeded_at > archive.now().saturating_add(SKEW_MAX);
-        let is_due = is_asked || is_misdated || ended.elapsed() >= pause;
+        // A check beside another cluster is no proof that the archive restores without that one.
+        let is_alone_again =
+            standing == Standing::Owner && checked.is_failing && failures_count == 0;
+        let is_due = is_asked || is_misdated || is_alone_again || ended.elapsed() >= pause;
         if standing != Standing::Unknown && (is_due || subject != checked.subject) {
             // A storage that spoils every base must not get one after another without a pause.
             let may_repair = is_due || failures_count == 0;
@@ -67,7 +70,8 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                 may_repair.then_some(failures_count),
             )
             .await;
-            (checked.subject, checked.is_failing) = (subject, outcome.is_err());
+            let is_failing = outcome.is_err() || standing == Standing::Shared;
+            (checked.subject, checked.is_failing) = (subject, is_failing);
             if let Err(error) = outcome {
                 let error = archive.count_failure(&error);
                 tracing::error!(
