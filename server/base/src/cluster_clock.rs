@@ -120,6 +120,11 @@ impl ClusterClock {
         Self { own, state }
     }
 
+    /// This member's wall clock, right or wrong, and the instant of that reading.
+    pub fn own_now(&self) -> (i64, Instant) {
+        ((self.own)(), Instant::now())
+    }
+
     /// The cluster's time in milliseconds since 1970, as far as this member knows it.
     pub fn now(&self) -> i64 {
         self.state.lock().time(self.read_own())
@@ -204,7 +209,7 @@ impl ClusterClock {
     }
 
     fn read_own(&self) -> Reading {
-        let (time, now) = ((self.own)(), Instant::now());
+        let (time, now) = self.own_now();
         Reading {
             time,
             asked: now,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX, time_at};
+use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX, millis_between, time_at};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
@@ -20,8 +20,9 @@ pub(super) struct Backlog {
     /// The last position that this member has stamped.
     observed: Position,
     clock: JumpDetector,
-    /// The positions that were reached while the cluster's time was in doubt, ascending.
-    undated: Vec<(Position, Instant)>,
+    /// The positions that were reached while the cluster's time was in doubt, ascending, each
+    /// with a reading of this member's own clock.
+    undated: Vec<(Position, (i64, Instant))>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,17 +44,17 @@ impl Entry {
 
 impl Backlog {
     /// Leaves the stamp of `position` to the next call of [`Self::observe`].
-    pub(super) fn postpone(&mut self, position: Position) {
+    pub(super) fn postpone(&mut self, position: Position, own: (i64, Instant)) {
         if self.undated.last().is_none_or(|last| last.0 < position) {
-            self.undated.push((position, Instant::now()));
+            self.undated.push((position, own));
         }
     }
 
     /// Stamps `position` with the present `time`, unless it has a stamp already. Dates the
-    /// postponed positions back from there.
-    pub(super) fn observe(&mut self, position: Position, time: i64) {
-        self.postpone(position);
-        let (mut undated, instant) = (std::mem::take(&mut self.undated), Instant::now());
+    /// postponed positions back from there, by this member's `own` clock.
+    pub(super) fn observe(&mut self, position: Position, time: i64, own: (i64, Instant)) {
+        self.postpone(position, own);
+        let mut undated = std::mem::take(&mut self.undated);
         let stamped = self.entries.last().map(|last| last.stamp.position);
         undated.retain(|it| Some(it.0) > stamped);
         let Some(&(newest, _)) = undated.last() else {
@@ -61,14 +62,14 @@ impl Backlog {
         };
         let is_new = std::mem::replace(&mut self.observed, newest) < newest;
         let mut unjumped = is_new.then(|| self.clock.observe(time)).flatten();
-        for (position, since) in undated {
+        for (position, then) in undated {
             let times = unjumped.take().into_iter().chain([time]);
             self.entries.extend(times.map(|time| Entry {
                 stamp: Stamp {
                     position,
-                    time: time_at(since, (time, instant)),
+                    time: time - millis_between(then, own),
                 },
-                since,
+                since: then.1,
                 is_checked: false,
             }));
         }
@@ -141,7 +142,7 @@ impl Backlog {
     /// The instant of the oldest change.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let dated = self.entries.first().map(|it| it.since);
-        dated.or(self.undated.first().map(|it| it.1))
+        dated.or(self.undated.first().map(|(_, then)| then.1))
     }
 }
 
@@ -171,10 +172,14 @@ mod tests {
         Stamp { position, time }
     }
 
+    fn own() -> (i64, Instant) {
+        (0, Instant::now())
+    }
+
     fn observed(stamps: impl IntoIterator<Item = (i64, i64)>) -> Backlog {
         let mut backlog = Backlog::default();
         for Stamp { position, time } in stamps.into_iter().map(stamp) {
-            backlog.observe(position, time);
+            backlog.observe(position, time, own());
         }
         backlog
     }
@@ -191,11 +196,11 @@ mod tests {
     async fn postponed_positions_count_for_the_lag_and_are_dated_back() {
         let (mut backlog, began) = (Backlog::default(), Instant::now());
         for revision in [2, 2, 3] {
-            backlog.postpone(Position::of_revision(revision));
+            backlog.postpone(Position::of_revision(revision), own());
             tokio::time::advance(Duration::from_secs(8)).await;
         }
         assert_eq!(backlog.oldest(), Some(began));
-        backlog.observe(Position::of_revision(4), 100_000);
+        backlog.observe(Position::of_revision(4), 100_000, own());
         let stamps = [(2, 76_000), (3, 92_000), (4, 100_000)];
         assert_eq!(backlog.stamps(), stamps.map(stamp));
     }
@@ -215,7 +220,7 @@ mod tests {
         let (mut backlog, mut before) = (Backlog::default(), own[0].1);
         for &(revision, second) in own {
             tokio::time::advance(Duration::from_secs(second.abs_diff(before))).await;
-            backlog.observe(Position::of_revision(revision), second * 1000);
+            backlog.observe(Position::of_revision(revision), second * 1000, self::own());
             before = second;
         }
         tokio::time::advance(Duration::from_secs(waited)).await;
@@ -270,7 +275,7 @@ mod tests {
             let mut backlog = observed([(2, 900_000)]);
             backlog.trim(Position::of_revision(2));
             backlog.follow(301_000, || marked_time);
-            backlog.observe(Position::of_revision(3), 302_000);
+            backlog.observe(Position::of_revision(3), 302_000, own());
             assert_eq!(backlog.stamps().len(), stamps_count);
         }
     }

@@ -155,7 +155,7 @@ fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<In
     }
     // Read before the clock, so that a stamp never includes a change from after its time.
     let position = member.store.newest_change();
-    let time = member.clock.compared_now();
+    let (own, time) = (member.clock.own_now(), member.clock.compared_now());
     if let Some(archived) = mark.archived.filter(|_| time.is_some())
         && position > archived
         && !journal.covers(archived)
@@ -169,9 +169,9 @@ fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<In
                 member.cluster.last_mark().map_or(i64::MAX, |it| it.time)
             });
         }
-        backlog.observe(position, time);
+        backlog.observe(position, time, own);
     } else {
-        backlog.postpone(position);
+        backlog.postpone(position, own);
     }
     backlog.trim(mark.archived.unwrap_or_default());
     backlog.oldest()

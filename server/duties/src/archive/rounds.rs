@@ -316,10 +316,11 @@ impl Rounds<'_> {
         if end == chain.last.to {
             return Ok((Vec::new(), true));
         }
-        let time = member.time().await;
+        member.time().await;
         let mut stamps = {
             let mut backlog = archive.backlog.lock();
-            backlog.observe(end, time);
+            let own = member.clock.own_now();
+            backlog.observe(end, archive.now(), own);
             backlog.stamps()
         };
         if Some(chain.last.to) < member.mark().archived {
