@@ -91,6 +91,20 @@ async fn a_member_whose_log_is_truncated_stops_although_a_write_extends_it_again
 }
 
 #[tokio::test]
+async fn an_emptied_backend_is_reported_before_the_next_scrub_is_due() {
+    let cluster = member("redb").await;
+    let member = cluster.member(0).unwrap();
+    fs::File::create(member.data.join("member/backend/state-1/state.redb")).unwrap();
+    let reported = wait::until("the report", DEADLINE, async || {
+        let value = quoin_tests::http::metric(member.client_port, "quoin_backend_damaged").await;
+        matches!(value, Ok(1.0))
+            .then_some(())
+            .ok_or(format!("{value:?}"))
+    });
+    reported.await.unwrap();
+}
+
+#[tokio::test]
 async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_write() {
     let mut cluster = member("redb").await;
     let data = cluster.member(0).unwrap().data.clone();

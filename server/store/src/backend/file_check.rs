@@ -22,6 +22,8 @@ pub struct FileCheck {
     generation: Option<u64>,
     /// What must exist, with the inode for a file that the engine never replaces.
     paths: Vec<(PathBuf, Option<u64>)>,
+    /// The disk blocks of redb's file at the last check.
+    blocks_count: u64,
 }
 
 impl FileCheck {
@@ -30,6 +32,7 @@ impl FileCheck {
         Self {
             paths: vec![(backend.shared().state.root().to_owned(), None)],
             generation: None,
+            blocks_count: 0,
             backend,
         }
     }
@@ -41,7 +44,19 @@ impl FileCheck {
             let shared = self.backend.shared();
             shared.failure.send_replace(Some(Error::Displaced { path }));
             shared.order_stop(Stop::AsIs);
+        } else if self.has_shrunk() {
+            self.backend.shared().order_scrub();
         }
+    }
+
+    /// Whether redb's file may have been emptied. redb reads from its cache and would not notice.
+    /// It also gives space back itself, so only a scrub can tell.
+    fn has_shrunk(&mut self) -> bool {
+        let file = self.paths.iter().find(|it| it.0.ends_with(REDB_FILE));
+        let Some(found) = file.and_then(|it| fs::metadata(&it.0).ok()) else {
+            return false;
+        };
+        2 * found.blocks() < std::mem::replace(&mut self.blocks_count, found.blocks())
     }
 
     fn displaced(&mut self) -> Option<PathBuf> {
@@ -54,6 +69,7 @@ impl FileCheck {
         let unseen = (cold.as_ref()).filter(|cold| Some(cold.generation) != self.generation);
         if let Some(cold) = unseen {
             self.paths.truncate(1);
+            self.blocks_count = 0;
             self.paths.push((shared.state.root().join(CURRENT), None));
             // The listing misses a file that was deleted before it.
             let is_redb = shared.config.engine == EngineKind::Redb;

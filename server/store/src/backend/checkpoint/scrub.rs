@@ -82,6 +82,13 @@ impl Scrub {
         }
     }
 
+    /// Begins a new pass at once, unless the scrub is disabled.
+    pub(super) fn hasten(&mut self) {
+        if self.due.is_some() {
+            self.rest(Duration::ZERO);
+        }
+    }
+
     /// Ends the pass, if there is one; the next begins after `pause`.
     fn rest(&mut self, pause: Duration) {
         *self = Self {

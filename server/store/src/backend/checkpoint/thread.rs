@@ -31,6 +31,8 @@ pub(crate) struct Orders {
     defragments: Vec<DefragmentWaiter>,
     install: Option<(Box<Staged>, InstallWaiter)>,
     stop: Option<Stop>,
+    /// A new pass of the scrub is to begin now.
+    is_scrub_asked: bool,
     /// Something has changed since the thread last went to sleep.
     pub(super) is_signalled: bool,
     /// Set when the thread has ended: nothing is served any more.
@@ -63,6 +65,7 @@ enum Task {
     EndPause,
     /// A step of the scrub.
     Scrub,
+    HastenScrub,
     /// A step of the pass that ends a defragmentation in place.
     Verify,
     Stop(Stop),
@@ -131,6 +134,13 @@ impl Shared {
             return pump.urge_until(|| receiver.try_recv().ok());
         }
         receiver.recv().unwrap_or(Err(Error::Closed))
+    }
+
+    /// Asks for a pass of the scrub, unless that is off.
+    pub(crate) fn order_scrub(&self) {
+        let mut orders = self.orders.lock();
+        orders.is_scrub_asked = true;
+        self.signal(&mut orders);
     }
 
     /// Asks the thread to end.
@@ -291,6 +301,10 @@ impl Checkpointer {
                         .map_err(explained)?;
                     continue;
                 }
+                Task::HastenScrub => {
+                    self.scrub.hasten();
+                    continue;
+                }
                 Task::Scrub => {
                     self.scrub_step().map_err(explained)?;
                     continue;
@@ -358,6 +372,9 @@ impl Checkpointer {
         let look = self.collect_not_before.map_or(look, |at| at.max(look));
         if has_garbage && look <= now {
             return Task::Look;
+        }
+        if std::mem::take(&mut orders.is_scrub_asked) {
+            return Task::HastenScrub;
         }
         if self.scrub.due.is_some_and(|due| due <= now) {
             return Task::Scrub;
