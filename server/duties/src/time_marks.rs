@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use quoin_base::wall_time::{JumpDetector, millis_between};
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
-use quoin_state::cluster::TimeMark;
+use quoin_state::cluster::{HeldMarks, TimeMark};
 use quoin_state::replica::{Phases, Replica, TaskResult};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
@@ -24,6 +24,36 @@ struct Sample {
     position: Option<Position>,
     /// The index of the last write that it includes.
     write: Option<u64>,
+}
+
+/// This leader's notice that it holds marks back.
+struct Notice<'a> {
+    replica: &'a Replica,
+    slot: HeldMarks,
+    /// It was proposed, and so may have been applied.
+    may_stand: bool,
+}
+
+impl<'a> Notice<'a> {
+    fn new(replica: &'a Replica) -> Self {
+        Self {
+            replica,
+            slot: replica.cluster.held_marks(),
+            may_stand: false,
+        }
+    }
+
+    /// Says that the marks after a revision are held back, or withdraws that.
+    async fn update(&mut self, held_after: Option<i64>) {
+        if let Some(begin) = held_after.map(|revision| self.slot.begin(revision)) {
+            self.may_stand = true;
+            if !self.replica.cluster.has(&begin) {
+                propose(self.replica, [begin]).await;
+            }
+        } else if self.may_stand {
+            self.may_stand = !propose(self.replica, [self.slot.end()]).await;
+        }
+    }
 }
 
 /// Runs until dropped.
@@ -82,6 +112,7 @@ async fn mark(replica: &Replica) -> TaskResult {
     }
     // Changes go on while the members' clocks are in doubt, and are dated back afterwards.
     let mut undated: Vec<(Sample, (i64, Instant))> = Vec::new();
+    let mut notice = Notice::new(replica);
     loop {
         let newest = undated.last().map_or(marked, |it| it.0);
         let sample = next_sample(replica, newest).await;
@@ -107,8 +138,14 @@ async fn mark(replica: &Replica) -> TaskResult {
             let slots = BTreeMap::from_iter(slots.map(|it| (it.member_id, it)));
             if propose(replica, slots.into_values()).await {
                 (marked, known_rings) = (newest, Some(rings));
+            } else {
+                // The dates may be lost, so a notice of them has to stay.
+                notice = Notice::new(replica);
             }
         }
+        let revision = |it: Sample| Some(it.position?.revision);
+        let is_held = |last: &i64| undated.iter().any(|it| revision(it.0) > Some(*last));
+        notice.update(revision(marked).filter(is_held)).await;
         tokio::time::sleep(INTERVAL).await;
     }
 }

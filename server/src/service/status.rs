@@ -552,6 +552,15 @@ pub(crate) fn ambiguous_time(revisions: quoin_base::wall_time::Ambiguous<i64>) -
     Status::failed_precondition(format!("quoin: {revisions}"))
 }
 
+/// A time whose marks were lost with the leader that held them back.
+pub(crate) fn undated_time(revisions: quoin_base::wall_time::Ambiguous<i64>) -> Status {
+    Status::failed_precondition(format!(
+        "quoin: a leader was lost while the members' clocks differed, before it could date its \
+         changes, so that time is a revision from {} to {}; give a revision",
+        revisions.earlier, revisions.later
+    ))
+}
+
 /// A time before the `oldest` time mark.
 pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
     let known = oldest.map_or("there is none yet".to_owned(), |it| {

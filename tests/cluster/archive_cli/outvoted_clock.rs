@@ -124,6 +124,41 @@ async fn the_writes_of_a_wait_for_the_third_clock_are_dated_back() {
     site.cluster.wait_ready().await.unwrap();
     record.write(&site).await;
     record.check(&site, &[0, 1, 2]);
+    // The leader has withdrawn its notice, so the pause before the wait has an answer.
+    let time = record.0[0].0 + 2500;
+    let found = client.revision_at(RevisionAtRequest { time }).await;
+    assert!(found.unwrap().revision >= record.0[0].1);
+}
+
+#[tokio::test]
+async fn the_times_of_a_wait_whose_leader_was_lost_are_refused() {
+    let mut cluster = Cluster::start(Options::new(3).interposed()).await.unwrap();
+    let first = put(&cluster, 0, "key", "first").await;
+    let before = marked(&cluster, 0, || now() - 10, |it| it == first).await;
+    cluster.kill_all().unwrap();
+    let control = cluster.control(1).unwrap();
+    control.shift_clock(-10 * MINUTE_NANOSECONDS).unwrap();
+    for position in [0, 1] {
+        cluster.start_member(position).unwrap();
+    }
+    let held = put(&cluster, 0, "key", "value").await;
+    // No call shows the leader's notice, which follows within two seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    let time = now();
+    cluster.kill_all().unwrap();
+    cluster.start_all().unwrap();
+    marked(&cluster, 0, || now() - 10, |it| it == held).await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    // On a slow machine the wait may have ended in time.
+    match client.revision_at(RevisionAtRequest { time }).await {
+        Ok(found) => assert_eq!(found.revision, held),
+        Err(error) => {
+            let range = format!("a revision from {first} to {held}");
+            assert!(error.to_string().contains(&range), "{error}");
+        }
+    }
+    let found = client.revision_at(RevisionAtRequest { time: before }).await;
+    assert_eq!(found.unwrap().revision, first);
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ const FIRST_SLOT: u64 = TIME_MARK_ID + 28_800;
 const SECONDS: Range<u64> = FIRST_SLOT..FIRST_SLOT + 3600;
 const MINUTES: Range<u64> = SECONDS.end..SECONDS.end + 1440;
 const HOURS: Range<u64> = MINUTES.end..MINUTES.end + 90 * 24;
+pub(super) const SLOTS_END: u64 = HOURS.end;
 
 /// Where the leader's next marks go. Only valid while all its earlier ones have been applied.
 #[derive(Debug)]

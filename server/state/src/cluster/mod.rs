@@ -33,6 +33,7 @@
 mod archive_mark;
 pub mod archive_note;
 mod features;
+mod held_marks;
 mod mark_corrections;
 mod mark_rings;
 pub mod origin;
@@ -54,6 +55,7 @@ use quoin_proto::{
 
 pub use archive_mark::{ArchiveCommand, ArchiveMark, ArchiveStep};
 pub use features::{Feature, announcement, upgrade_mark};
+pub use held_marks::HeldMarks;
 pub use mark_rings::MarkRings;
 pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
 pub use time_marks::{TimeMark, unix_milliseconds};

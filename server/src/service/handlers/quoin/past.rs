@@ -202,6 +202,9 @@ impl QuoinService {
         };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);
         let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
+        if let Some(revisions) = context.cluster.undated(&timeline, mark, time) {
+            return Err(status::undated_time(revisions));
+        }
         Ok(pb::RevisionAtResponse {
             header: Some(context.header.with_revision(revision)),
             revision: mark.revision,
