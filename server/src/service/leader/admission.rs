@@ -6,7 +6,7 @@
 use futures_util::future::join_all;
 use quoin_proto::etcdserverpb::Member;
 use quoin_raft::transport::Transport;
-use quoin_state::cluster::Reconfiguration;
+use quoin_state::cluster::{Reconfiguration, ReconfigurationError};
 
 use super::enrolment_call::{Reply, Request};
 
@@ -54,6 +54,20 @@ pub(super) fn plan(
     Ok(changes)
 }
 
+/// What to append to the `reason` for which a planned change was refused.
+pub(super) fn advice(reason: ReconfigurationError, members: &[Member]) -> String {
+    let unstarted = members
+        .iter()
+        .find(|it| it.name.is_empty() && !it.is_learner);
+    match (reason, unstarted) {
+        (ReconfigurationError::NotEnoughStarted, Some(Member { id, .. })) => format!(
+            "; member {id:x} was added and has never started, so start it or run `quoinctl member \
+             remove {id:x}`"
+        ),
+        _ => String::new(),
+    }
+}
+
 /// Dials the applicant's URLs and expects the applicant itself. Otherwise a delayed request, or a
 /// process with another's flags, could evict a member that is only down.
 pub(super) async fn confirm_address(
@@ -95,6 +109,14 @@ mod tests {
             peer_urls: vec![url.to_owned()],
             ..Member::default()
         }
+    }
+
+    #[test]
+    fn a_voter_that_never_started_is_named_if_it_blocks_the_admission() {
+        let members = [member(1, "a", "A"), member(10, "", "B")];
+        let blocked = advice(ReconfigurationError::NotEnoughStarted, &members);
+        assert!(blocked.contains("`quoinctl member remove a`"), "{blocked}");
+        assert_eq!(advice(ReconfigurationError::UrlInUse, &members), "");
     }
 
     #[test]

@@ -128,7 +128,10 @@ impl Turn<'_> {
                     is_repeated: false,
                 })
                 .await?;
-            made.map_err(|reason| format!("the leader cannot {text}: {reason}"))?;
+            made.map_err(|reason| {
+                let advice = admission::advice(reason, &strict.members());
+                format!("the leader cannot {text}: {reason}{advice}")
+            })?;
         }
         Ok(())
     }
