@@ -282,14 +282,17 @@ impl Log {
         self.shared.state.lock().failure.clone()
     }
 
-    /// Checks that every segment in use or prepared still has its name and header. Blocks, but
-    /// delays no write.
+    /// Checks that every segment in use or prepared still has its name, header and length.
+    /// Blocks, but delays no write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.
     pub fn check_files(&self) -> Result<(), Error> {
         // No handle on a segment itself is kept, because that would put its recycling off.
-        let describe = |it: &Arc<Segment>| (it.sequence, it.path.clone(), Arc::clone(&it.file));
+        let describe = |it: &Arc<Segment>| {
+            let file = Arc::clone(&it.file);
+            (it.sequence, it.path.clone(), file, it.length_min)
+        };
         let in_use = || {
             let mut files = self.shared.preallocator.ready(describe);
             files.extend(
@@ -303,12 +306,12 @@ impl Log {
             );
             files
         };
-        for (sequence, path, file) in in_use() {
+        for (sequence, path, file, length_min) in in_use() {
             // A segment leaves the map before a purge renames or removes it.
             let is_in_use = || in_use().iter().any(|it| it.0 == sequence);
             let error = if file.is_displaced(&path) {
                 Error::Displaced { path }
-            } else if has_lost_header(&*file) {
+            } else if has_lost_header(&*file) || file.length().is_ok_and(|it| it < length_min) {
                 Error::Emptied { path }
             } else {
                 continue;

@@ -281,7 +281,8 @@ async fn open_and_start(
     super::managed::rivals::begin_checks(&config, &core.context).await;
     super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone());
     super::redials::spawn(&core.context);
-    let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
+    let (backend, failure) = (stores.backend.clone(), core.failure.clone());
+    let files = file_check::run(log, backend, config.member_directory(), failure);
     core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {
         encryption.export_metrics(&metrics);

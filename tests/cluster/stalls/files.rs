@@ -1,6 +1,6 @@
 //! The files of a running member are deleted, moved or replaced.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
 use quoin_tests::{
@@ -74,34 +74,82 @@ async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
     join_all(cases.map(run)).await;
 }
 
+fn segments(cluster: &Cluster) -> Vec<PathBuf> {
+    let mut files = files_under(&cluster.member(0).unwrap().data);
+    files.retain(|path| path.extension().is_some_and(|it| it == "wal"));
+    files.sort();
+    files
+}
+
 #[tokio::test]
-async fn a_member_whose_log_is_truncated_stops_although_a_write_extends_it_again() {
-    let mut cluster = member("redb").await;
-    let files = files_under(&cluster.member(0).unwrap().data).into_iter();
-    for segment in files.filter(|path| path.extension().is_some_and(|it| it == "wal")) {
-        let length = fs::metadata(&segment).unwrap().len();
-        fs::File::create(segment).unwrap().set_len(length).unwrap();
-    }
-    let process = cluster.process(0).unwrap();
-    let status = process.wait_ended(DEADLINE).await.unwrap();
-    let last = process.output_end(1);
-    assert_eq!(status.code(), Some(1), "{last}");
-    assert!(last.contains(".wal was truncated"), "{last}");
-    cluster.kill(0).unwrap();
+async fn a_member_whose_log_is_truncated_stops() {
+    let run = async |(kept, is_extended): (u64, bool)| {
+        let mut cluster = member("redb").await;
+        let segment = segments(&cluster).pop().unwrap();
+        let file = fs::File::options().write(true).open(segment).unwrap();
+        let length = file.metadata().unwrap().len();
+        file.set_len(kept).unwrap();
+        // As by the next write.
+        if is_extended {
+            file.set_len(length).unwrap();
+        }
+        let process = cluster.process(0).unwrap();
+        let status = process.wait_ended(DEADLINE).await.unwrap();
+        let last = process.output_end(1);
+        assert_eq!(status.code(), Some(1), "{last}");
+        assert!(last.contains(".wal was truncated"), "{last}");
+        cluster.kill(0).unwrap();
+    };
+    join_all([(0, true), (4096, false)].map(run)).await;
 }
 
 #[tokio::test]
 async fn an_emptied_backend_is_reported_before_the_next_scrub_is_due() {
-    let cluster = member("redb").await;
-    let member = cluster.member(0).unwrap();
-    fs::File::create(member.data.join("member/backend/state-1/state.redb")).unwrap();
-    let reported = wait::until("the report", DEADLINE, async || {
-        let value = quoin_tests::http::metric(member.client_port, "quoin_backend_damaged").await;
-        matches!(value, Ok(1.0))
-            .then_some(())
-            .ok_or(format!("{value:?}"))
-    });
-    reported.await.unwrap();
+    let run = async |(engine, part): (&str, &str)| {
+        let cluster = member(engine).await;
+        let member = cluster.member(0).unwrap();
+        let files = files_under(&member.data.join("member/backend")).into_iter();
+        for path in files.filter(|it| it.to_str().unwrap().contains(part)) {
+            fs::File::create(path).unwrap();
+        }
+        // The first regular scrub is a minute after the start.
+        let reported = wait::until(part, Duration::from_secs(40), async || {
+            let port = member.client_port;
+            let value = quoin_tests::http::metric(port, "quoin_backend_damaged").await;
+            matches!(value, Ok(1.0))
+                .then_some(())
+                .ok_or(format!("{value:?}"))
+        });
+        reported.await.unwrap();
+    };
+    let cases = [
+        ("redb", "/state.redb"),
+        ("redb", "/blocks"),
+        ("redb", "/CURRENT"),
+        ("sled", "/slabs/"),
+    ];
+    join_all(cases.map(run)).await;
+}
+
+#[tokio::test]
+async fn a_lost_identity_is_written_again() {
+    let mut cluster = member("redb").await;
+    let path = cluster.member(0).unwrap().data.join("member/identity.json");
+    let content = fs::read(&path).unwrap();
+    let harms: [fn(&Path); 2] = [
+        |path| fs::remove_file(path).unwrap(),
+        |path| fs::write(path, "").unwrap(),
+    ];
+    for harm in harms {
+        harm(&path);
+        let is_back = || fs::read(&path).is_ok_and(|it| it == content);
+        wait::until_true("the identity", DEADLINE, is_back)
+            .await
+            .unwrap();
+    }
+    cluster.kill(0).unwrap();
+    cluster.start_all().unwrap();
+    assert_eq!(get(&cluster, 0, "k").await.unwrap(), "new");
 }
 
 #[tokio::test]

@@ -16,6 +16,8 @@ pub(crate) struct Segment {
     pub(crate) sequence: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn StorageFile>,
+    /// The length with which the file was opened or prepared. It never gets shorter.
+    pub(crate) length_min: u64,
     /// Written length of the file: below it no write changes metadata.
     extent: AtomicU64,
 }
@@ -31,6 +33,7 @@ impl Segment {
             sequence,
             path,
             file,
+            length_min: extent,
             extent: AtomicU64::new(extent),
         }
     }

@@ -22,8 +22,8 @@ pub struct FileCheck {
     generation: Option<u64>,
     /// What must exist, with the inode for a file that the engine never replaces.
     paths: Vec<(PathBuf, Option<u64>)>,
-    /// The disk blocks of redb's file at the last check.
-    blocks_count: u64,
+    /// The disk blocks of each of `paths` at the last check.
+    blocks_counts: Vec<u64>,
 }
 
 impl FileCheck {
@@ -32,7 +32,7 @@ impl FileCheck {
         Self {
             paths: vec![(backend.shared().state.root().to_owned(), None)],
             generation: None,
-            blocks_count: 0,
+            blocks_counts: Vec::new(),
             backend,
         }
     }
@@ -49,14 +49,13 @@ impl FileCheck {
         }
     }
 
-    /// Whether redb's file may have been emptied. redb reads from its cache and would not notice.
+    /// Whether a file may have been truncated. An engine reads from its cache and would not notice.
     /// It also gives space back itself, so only a scrub can tell.
     fn has_shrunk(&mut self) -> bool {
-        let file = self.paths.iter().find(|it| it.0.ends_with(REDB_FILE));
-        let Some(found) = file.and_then(|it| fs::metadata(&it.0).ok()) else {
-            return false;
-        };
-        2 * found.blocks() < std::mem::replace(&mut self.blocks_count, found.blocks())
+        let count = |path| fs::metadata(path).map_or(0, |it| it.blocks());
+        let counts = Vec::from_iter(self.paths.iter().map(|it| count(&it.0)));
+        let before = std::mem::replace(&mut self.blocks_counts, counts);
+        std::iter::zip(&self.blocks_counts, before).any(|(now, before)| 2 * now < before)
     }
 
     fn displaced(&mut self) -> Option<PathBuf> {
@@ -69,7 +68,7 @@ impl FileCheck {
         let unseen = (cold.as_ref()).filter(|cold| Some(cold.generation) != self.generation);
         if let Some(cold) = unseen {
             self.paths.truncate(1);
-            self.blocks_count = 0;
+            self.blocks_counts.clear();
             self.paths.push((shared.state.root().join(CURRENT), None));
             // The listing misses a file that was deleted before it.
             let is_redb = shared.config.engine == EngineKind::Redb;

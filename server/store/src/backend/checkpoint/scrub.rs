@@ -44,6 +44,8 @@ pub(super) struct Scrub {
     /// Uncached reader of the last commit; must be dropped before the engine is written to.
     pub(super) reader: Option<Arc<ColdStore>>,
     pass: Option<Pass>,
+    /// The next pass is to follow this one without a pause.
+    is_hastened: bool,
 }
 
 #[derive(Debug)]
@@ -82,9 +84,12 @@ impl Scrub {
         }
     }
 
-    /// Begins a new pass at once, unless the scrub is disabled.
+    /// Begins a new pass at once, unless the scrub is disabled. One that is under way ends first,
+    /// because an engine that often gives space back would otherwise never see it finish.
     pub(super) fn hasten(&mut self) {
-        if self.due.is_some() {
+        if self.pass.is_some() {
+            self.is_hastened = true;
+        } else if self.due.is_some() {
             self.rest(Duration::ZERO);
         }
     }
@@ -122,7 +127,8 @@ impl Checkpointer {
                 self.shared.is_verified.store(true, Ordering::Relaxed);
                 let took = pass.began.elapsed();
                 tracing::info!(bytes = pass.bytes, ?took, "finished scrub: no damage found");
-                self.scrub.rest(interval);
+                let pause = Some(interval).filter(|_| !self.scrub.is_hastened);
+                self.scrub.rest(pause.unwrap_or_default());
             }
             Ok(bytes) => {
                 let at_rate = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);

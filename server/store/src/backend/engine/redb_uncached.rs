@@ -49,7 +49,9 @@ impl StorageBackend for UncachedFile {
     }
 
     fn set_len(&self, _: u64) -> Result<(), BackendError> {
-        Err(io::Error::from(io::ErrorKind::ReadOnlyFilesystem).into())
+        // On opening, redb resizes only a file that is empty or does not fit its header.
+        let reason = "the file has been truncated";
+        Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, reason).into())
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
