@@ -65,7 +65,12 @@ async fn assert_past_is_productions(make: &str, has_parent: bool) {
         site.says(&line, 1, "may not descend");
     }
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "new");
-    site.run(&revert(&own), 0);
+    let mut line = revert(&own);
+    if !has_parent {
+        site.says(&line, 1, "may not descend");
+        line += &format!(" --timeline={}", ids[0]);
+    }
+    site.run(&line, 0);
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
     site.run(&format!("{} --timeline={}", revert(&drills), ids[1]), 0);
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "drill");
@@ -384,7 +389,7 @@ async fn a_cluster_that_was_forced_under_another_url_keeps_its_past_in_the_old_a
 }
 
 #[tokio::test]
-async fn a_cluster_that_returns_from_another_archive_keeps_the_first_owners_past() {
+async fn a_cluster_that_returns_from_another_archive_takes_the_first_owners_past_by_name() {
     let mut site = Site::start(Options::new(1)).await;
     site.write(&["put who home"]).await;
     let time = last_time(&site);
@@ -399,10 +404,10 @@ async fn a_cluster_that_returns_from_another_archive_keeps_the_first_owners_past
     let member = site.cluster.founding_flags(0).unwrap().join(" ");
     site.run(&format!("snapshot restore away.db {member} {BUMP}"), 0);
     start_and_write(&mut site.cluster, "returned").await;
-    site.run(
-        &format!("revert who --archive=archive --yes --to={time}"),
-        0,
-    );
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    let (_, refusal) = site.run(&line, 1);
+    let listed = refusal.split_whitespace().last().unwrap();
+    site.run(&format!("{line} --timeline={listed}"), 0);
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "home");
 }
 

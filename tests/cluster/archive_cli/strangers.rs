@@ -3,7 +3,7 @@
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{golden::testdata, moving, upgrade::unpack, wait};
 
-use super::{clock::marked_time, fixture::Site, ownership::BUMP};
+use super::{clock::marked_time, descent::last_time, fixture::Site, ownership::BUMP};
 use crate::client_tls::{command, finish};
 
 const REFUSAL: &str = "nothing shows that it descends";
@@ -44,6 +44,42 @@ async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
     let advice = errors.split_whitespace().last().unwrap();
     own.run(&format!("{line} {advice} --yes"), 0);
     own.says("get /a", 0, "strange");
+}
+
+#[tokio::test]
+async fn an_unrelated_earlier_owner_is_the_past_only_of_an_empty_cluster() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put /a 2", "put /a 3", "put /a rehearsed"])
+        .await;
+    let time = last_time(&site);
+    site.cluster.kill_all().unwrap();
+    site.cluster = site.prepare_other(&[]);
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.wait_archived().await;
+    site.says("diff /a --archive=archive --from=4", 0, "deleted /a");
+
+    site.write(&["put /a own"]).await;
+    let listed = site.json("archive list archive");
+    let timelines = listed["timelines"].as_array().unwrap();
+    let id = |is_owner| {
+        let found = (timelines.iter()).find(|it| (it["role"] == "owner") == is_owner);
+        format!(
+            "--timeline={}",
+            found.unwrap()["timeline"].as_str().unwrap()
+        )
+    };
+    let (rehearsal, own) = (id(true), id(false));
+    let revert = "revert /a --archive=archive --yes";
+    site.says(&format!("{revert} --to={time}"), 1, "may not descend");
+    site.run(&format!("archive take-over archive {own}"), 0);
+    for to in ["4", &time] {
+        for verb in [revert, "archive extract archive a.db"] {
+            site.says(&format!("{verb} --to={to}"), 1, "may not descend");
+        }
+    }
+    site.run(&format!("{revert} --to=4 {rehearsal}"), 0);
+    site.says("get /a", 0, "rehearsed");
 }
 
 #[tokio::test]

@@ -85,7 +85,8 @@ pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Cat
 
 /// Marks what a reader of the past of the timeline `tip` takes only by name: the timelines from
 /// which `tip` is not known to descend, and the branches that its ancestors have left.
-pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
+/// A cluster that `is_empty` has no past of its own, and may be looking for its lost predecessor.
+pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>, is_empty: bool) {
     let tip = catalogs.iter().find(|it| Some(it.id()) == tip);
     let mut line = tip.map_or_else(Vec::new, |tip| ancestors(tip, catalogs));
     if let Some(last) = line.iter().position(|it| it.is_parent_presumed()) {
@@ -99,7 +100,9 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
             .and_then(|it| it.parent.as_ref())
             .map(Parent::position);
         let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
-            || line.last().is_none_or(|root| may_precede(it, root))
+            || line.last().is_none_or(|root| {
+                may_precede(it, root) && (is_empty || predates_parents(it, root))
+            })
             || planted!("archive-descent-ignored");
         View {
             is_disputed: !is_past,
@@ -129,9 +132,14 @@ fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {
     all.iter().find(|it| it.id() == id)
 }
 
-/// Whether `older` counts as the past of `root` without a record. Releases before 0.8.0 recorded no
-/// parents, so there the order of the owners decides. An owner with a parent is only one of two
-/// candidates, because `root` may have been made from that parent too.
+/// Whether `root` may have followed `older` under a release before 0.8.0, which recorded neither
+/// parents nor epochs. Otherwise an earlier owner may as well be a test cluster or a rehearsal.
+fn predates_parents(older: &Catalog, root: &Catalog) -> bool {
+    older.objects().all(|it| it.epoch.is_none()) && root.objects().any(|it| it.epoch.is_none())
+}
+
+/// Whether the order of the owners makes `older` the past of `root`. An owner with a parent is only
+/// one of two candidates, because `root` may have been made from that parent too.
 fn may_precede(older: &Catalog, root: &Catalog) -> bool {
     let is_earlier = older.role < root.role || root.role == Role::Copy;
     matches!(older.role, Role::Former(_) | Role::Owner | Role::Successor)

@@ -40,8 +40,9 @@ pub enum ArchiveError {
     Ambiguous(Vec<String>),
     /// The target lies in a timeline that is not known to be the present cluster's past.
     #[error(
-        "the present cluster may not descend from that point, which could be a drill's; compare \
-         the timelines with `quoinctl archive list`, and choose with --timeline: {}", .0.join(", ")
+        "the present cluster may not descend from that point, which could be a drill's or an \
+         unrelated cluster's; compare the timelines with `quoinctl archive list`, and choose with \
+         --timeline: {}", .0.join(", ")
     )]
     Disputed(Vec<String>),
     /// The target is a time that a standby's timeline lacks. These are its sources.

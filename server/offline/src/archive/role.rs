@@ -62,7 +62,7 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
         let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
         successors.for_each(|it| it.role = Role::Rival);
     }
-    view_from(catalogs, owner.timeline());
+    view_from(catalogs, owner.timeline(), false);
     // Readers warn of a successor or a rival, which may be the next production.
     let claimants = catalogs.iter_mut().filter(|it| it.role > Role::Owner);
     claimants.for_each(|it| it.is_disputed = false);

@@ -48,7 +48,8 @@ pub(crate) async fn locate(
     let is_forked = tip.id() == own && relation_of(client, tip, None).await? == Relation::Foreign;
     let is_current = tip.id() == own && tip.end().revision <= cluster.revision && !is_forked;
     let id = tip.id().to_owned();
-    view_from(catalogs, Some(&id));
+    // Revision 1 is that of an empty store.
+    view_from(catalogs, Some(&id), cluster.revision <= 1);
     if is_forked {
         return Ok(Place::Forked(id));
     }
