@@ -12,6 +12,8 @@ use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::stopwatch::{Split, Stopwatch};
+
 /// Milliseconds by which two clocks may differ and still agree. Source: etcd 3.7 warns beyond it.
 const TOLERANCE: i64 = 1000;
 /// How long a member without a majority waits for more peers, which may be starting beside it.
@@ -39,6 +41,8 @@ struct State {
     /// This member's clock when the last conclusive round began.
     compared: Option<Reading>,
     undecided_since: Option<Instant>,
+    /// Each round is a lap.
+    stopwatch: Stopwatch,
 }
 
 /// A clock showed `time` between two instants.
@@ -120,9 +124,10 @@ impl ClusterClock {
         Self { own, state }
     }
 
-    /// This member's wall clock, right or wrong, and the instant of that reading.
-    pub fn own_now(&self) -> (i64, Instant) {
-        ((self.own)(), Instant::now())
+    /// Reads this member's stopwatch, which needs no agreed time.
+    pub fn split(&self) -> Split {
+        let (mut state, own) = (self.state.lock(), self.read_own());
+        state.stopwatch.split(own.time, own.answered)
     }
 
     /// The cluster's time in milliseconds since 1970, as far as this member knows it.
@@ -145,7 +150,8 @@ impl ClusterClock {
         let (time, clocks) = (state.time(own), state.clocks(own));
         let differs = |it: &&Estimate| !it.may_show(own.time) && it.asked.elapsed() < SILENCE_MAX;
         let differing = Vec::from_iter(clocks.iter().filter(differs).map(|it| it.time));
-        let is_contested = time == own.time && 2 * differing.len() >= clocks.len();
+        let is_outnumbered = time == own.time && 2 * differing.len() >= clocks.len();
+        let is_contested = is_outnumbered || state.backed(own).is_none();
         let nearest = differing.into_iter().min_by_key(|it| it.abs_diff(own.time));
         own.time
             .saturating_sub(nearest.filter(|_| is_contested).unwrap_or(time))
@@ -163,7 +169,9 @@ impl ClusterClock {
         let mut state = self.state.lock();
         state.peers.retain(|id, _| peers.contains(id));
         state.peers_count = peers.len();
-        self.read_own()
+        let own = self.read_own();
+        state.stopwatch.lap(own.time, own.answered);
+        own
     }
 
     /// `peer` has just given its [`Self::answer`]. One that gives none no longer counts.
@@ -209,7 +217,7 @@ impl ClusterClock {
     }
 
     fn read_own(&self) -> Reading {
-        let (time, now) = self.own_now();
+        let (time, now) = ((self.own)(), Instant::now());
         Reading {
             time,
             asked: now,
@@ -343,6 +351,13 @@ mod tests {
             assert_eq!(member.stamp_error(), stamp_error);
             advance(PATIENCE).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_clocks_of_five_do_not_vouch_for_each_other_against_a_third() {
+        let member = Member::new(-5000);
+        member.round(&[Some(-5000), Some(0), None, None]);
+        assert_eq!(member.clock.offset(), -5000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,6 +18,7 @@ pub mod revision;
 pub mod sharded_map;
 pub mod signals;
 pub mod stalls;
+pub mod stopwatch;
 pub mod task_set;
 pub mod telemetry;
 pub mod version;

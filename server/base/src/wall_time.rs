@@ -73,17 +73,6 @@ pub fn time_at(earlier: Instant, (time, instant): (i64, Instant)) -> i64 {
     time.saturating_sub(i64::try_from(between).unwrap_or(i64::MAX))
 }
 
-/// The milliseconds between two readings of one wall clock, each with its instant. The lesser
-/// measure counts, since a timer may run fast, unless the wall clock has clearly gone back.
-pub fn millis_between((earlier, since): (i64, Instant), (later, instant): (i64, Instant)) -> i64 {
-    let (timed, shown) = (-time_at(since, (0, instant)), later.saturating_sub(earlier));
-    if (timed / 2..timed).contains(&shown) {
-        shown
-    } else {
-        timed
-    }
-}
-
 /// The last of `stamps` that is known by `time`. Each pairs a position with a time at which it had
 /// been reached, in milliseconds since 1970, and they ascend by position.
 ///
@@ -172,14 +161,6 @@ mod tests {
         let year = 365 * 86_400;
         assert_eq!(at(&[100, year, 200, 300, -year], 250), Ok(Some(3)));
         assert_eq!(at(&[100, year, 200], 150), Err((1, 2)));
-    }
-
-    #[test]
-    fn neither_a_fast_timer_nor_a_jump_lengthens_a_wait() {
-        let since = Instant::now();
-        let instant = since + std::time::Duration::from_secs(10);
-        let waits = [8000, 600_000, -600_000].map(|it| millis_between((0, since), (it, instant)));
-        assert_eq!(waits, [8000, 10_000, 10_000]);
     }
 
     #[test]

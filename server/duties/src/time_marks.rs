@@ -6,12 +6,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use quoin_base::wall_time::{JumpDetector, millis_between};
+use quoin_base::{stopwatch::Split, wall_time::JumpDetector};
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
 use quoin_state::cluster::{HeldMarks, TimeMark};
 use quoin_state::replica::{Phases, Replica, TaskResult};
 use quoin_store::mvcc::change_set::Position;
-use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Milliseconds after which a linearizable read is too old to be marked.
@@ -111,23 +110,21 @@ async fn mark(replica: &Replica) -> TaskResult {
         clock.observe(time);
     }
     // Changes go on while the members' clocks are in doubt, and are dated back afterwards.
-    let mut undated: Vec<(Sample, (i64, Instant))> = Vec::new();
+    let mut undated: Vec<(Sample, Split)> = Vec::new();
     let mut notice = Notice::new(replica);
     loop {
         let newest = undated.last().map_or(marked, |it| it.0);
         let sample = next_sample(replica, newest).await;
-        undated.extend(sample.map(|it| (it, replica.clock.own_now())));
+        undated.extend(sample.map(|it| (it, replica.clock.split())));
         if let Some(&(newest, _)) = undated.last()
             && replica.try_time().await.is_some()
         {
-            let (own, now) = (replica.clock.own_now(), replica.clock.now());
+            let (own, now) = (replica.clock.split(), replica.clock.now());
             // Without this mark, a jump during a pause in the writes would leave no trace.
             let before = clock
                 .observe(now)
-                .map(|it| (marked, it - millis_between(undated[0].1, own)));
-            let dated = undated
-                .drain(..)
-                .map(|(it, at)| (it, now - millis_between(at, own)));
+                .map(|it| (marked, it - own.since(undated[0].1)));
+            let dated = undated.drain(..).map(|(it, at)| (it, now - own.since(at)));
             // A proposal that has failed may have been applied. `next_sample` has waited for that.
             let mut rings = known_rings.take().unwrap_or_else(|| cluster.mark_rings());
             let place = |(it, time): (Sample, i64)| {

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX, millis_between, time_at};
+use quoin_base::stopwatch::Split;
+use quoin_base::wall_time::{JumpDetector, SKEW_MAX, TICKS_APART_MAX, time_at};
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
@@ -21,8 +22,8 @@ pub(super) struct Backlog {
     observed: Position,
     clock: JumpDetector,
     /// The positions that were reached while the cluster's time was in doubt, ascending, each
-    /// with a reading of this member's own clock.
-    undated: Vec<(Position, (i64, Instant))>,
+    /// with a reading of this member's stopwatch.
+    undated: Vec<(Position, Split)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,15 +45,15 @@ impl Entry {
 
 impl Backlog {
     /// Leaves the stamp of `position` to the next call of [`Self::observe`].
-    pub(super) fn postpone(&mut self, position: Position, own: (i64, Instant)) {
+    pub(super) fn postpone(&mut self, position: Position, own: Split) {
         if self.undated.last().is_none_or(|last| last.0 < position) {
             self.undated.push((position, own));
         }
     }
 
     /// Stamps `position` with the present `time`, unless it has a stamp already. Dates the
-    /// postponed positions back from there, by this member's `own` clock.
-    pub(super) fn observe(&mut self, position: Position, time: i64, own: (i64, Instant)) {
+    /// postponed positions back from there, by this member's `own` stopwatch.
+    pub(super) fn observe(&mut self, position: Position, time: i64, own: Split) {
         self.postpone(position, own);
         let mut undated = std::mem::take(&mut self.undated);
         let stamped = self.entries.last().map(|last| last.stamp.position);
@@ -67,9 +68,9 @@ impl Backlog {
             self.entries.extend(times.map(|time| Entry {
                 stamp: Stamp {
                     position,
-                    time: time - millis_between(then, own),
+                    time: time - own.since(then),
                 },
-                since: then.1,
+                since: then.instant,
                 is_checked: false,
             }));
         }
@@ -142,7 +143,7 @@ impl Backlog {
     /// The instant of the oldest change.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let dated = self.entries.first().map(|it| it.since);
-        dated.or(self.undated.first().map(|(_, then)| then.1))
+        dated.or(self.undated.first().map(|(_, then)| then.instant))
     }
 }
 
@@ -165,6 +166,8 @@ pub(super) fn stamps_of(mut marks: Vec<Stamp>) -> Vec<Stamp> {
 
 #[cfg(test)]
 mod tests {
+    use quoin_base::stopwatch::Stopwatch;
+
     use super::*;
 
     fn stamp((revision, time): (i64, i64)) -> Stamp {
@@ -172,8 +175,8 @@ mod tests {
         Stamp { position, time }
     }
 
-    fn own() -> (i64, Instant) {
-        (0, Instant::now())
+    fn own() -> Split {
+        Stopwatch::default().split(0, Instant::now())
     }
 
     fn observed(stamps: impl IntoIterator<Item = (i64, i64)>) -> Backlog {
@@ -195,6 +198,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn postponed_positions_count_for_the_lag_and_are_dated_back() {
         let (mut backlog, began) = (Backlog::default(), Instant::now());
+        let mut stopwatch = Stopwatch::default();
+        let mut own = || stopwatch.split(0, Instant::now());
         for revision in [2, 2, 3] {
             backlog.postpone(Position::of_revision(revision), own());
             tokio::time::advance(Duration::from_secs(8)).await;

@@ -155,7 +155,7 @@ fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<In
     }
     // Read before the clock, so that a stamp never includes a change from after its time.
     let position = member.store.newest_change();
-    let (own, time) = (member.clock.own_now(), member.clock.compared_now());
+    let (own, time) = (member.clock.split(), member.clock.compared_now());
     if let Some(archived) = mark.archived.filter(|_| time.is_some())
         && position > archived
         && !journal.covers(archived)

@@ -319,7 +319,7 @@ impl Rounds<'_> {
         member.time().await;
         let mut stamps = {
             let mut backlog = archive.backlog.lock();
-            let own = member.clock.own_now();
+            let own = member.clock.split();
             backlog.observe(end, archive.now(), own);
             backlog.stamps()
         };
