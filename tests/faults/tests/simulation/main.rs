@@ -427,6 +427,14 @@ fn a_slow_clock_restores_no_later_state() {
 }
 
 #[test]
+fn an_outvoted_clock_dates_nothing() {
+    let outcomes = (1..100).map(|seed| run(seed, &calm(Situation::ClockJumps)));
+    let outvoted = outcomes.filter(|it| it.by_kind.contains_key("accident-clock-outvoted"));
+    let violations = Vec::from_iter(outvoted.take(4).map(|it| it.violation));
+    assert_eq!(violations, [None, None, None, None]);
+}
+
+#[test]
 fn a_short_listing_expires_nothing() {
     assert_harmless_unless(
         Situation::ShortListings,

@@ -29,6 +29,8 @@ pub(super) struct Conditions {
     /// The objects of an archive that is not mounted.
     hidden: Option<(u64, BTreeMap<String, Bytes>)>,
     pub(super) was_unmounted: bool,
+    /// The run's only trouble is that a minority of the clocks has jumped.
+    pub(super) is_clock_outvoted: bool,
 }
 
 /// The true time at which a member's clock showed `reading`.
@@ -36,6 +38,11 @@ pub(super) fn true_time(reading: i64) -> u64 {
     (reading - process::EPOCH_MS)
         .rem_euclid(JUMP_MS)
         .cast_unsigned()
+}
+
+/// Whether `reading` is from a clock that has jumped.
+pub(super) fn has_jumped(reading: i64) -> bool {
+    !(0..JUMP_MS).contains(&(reading - process::EPOCH_MS))
 }
 
 /// Whether a stamp contradicts the later ones of a clock that is behind. A clock that is wrong by a
@@ -74,6 +81,11 @@ impl Estate {
                 self.member(volume).wall_offset = offset;
                 self.conditions.wrong_clocks.insert(volume, until);
             }
+        }
+        let members_count = self.enabled(self.production).len();
+        if self.settings.is_calm && 2 * self.conditions.wrong_clocks.len() < members_count {
+            self.record.count("accident-clock-outvoted");
+            self.conditions.is_clock_outvoted = true;
         }
     }
 

@@ -4,6 +4,7 @@
 //! - If a member is green by a check, the unattended restore had its cluster's data at that check.
 //! - The unattended restore never gives a drill's data, and a short listing never makes it older.
 //! - A restore to a time gives no later write, if an earlier stamp contradicts the wrong clock.
+//! - Without other trouble, a minority's wrong clock dates no object.
 //! - While production owns the archive, no time or revision gives a drill's write unasked.
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use quoin_archive::{Head, Object};
 use quoin_offline::archive::{Catalog, History, Past, Reader, Target, choose};
 use quoin_store::mvcc::record;
 
-use super::conditions::{exposes_slow_clock, true_time};
+use super::conditions::{exposes_slow_clock, has_jumped, true_time};
 use super::estate::Estate;
 use crate::simulation::histories::{Client, VolumeId, WriteId, id_of};
 use crate::simulation::{archive::Checked, process};
@@ -86,6 +87,11 @@ impl Estate {
     /// Restores every timeline to some revisions and times.
     pub(super) fn check_past(&mut self) -> Checked {
         for catalog in Catalog::read_all(&self.bucket.access(Client::Oracle))? {
+            if self.conditions.is_clock_outvoted
+                && let Some(object) = catalog.objects().find(|it| has_jumped(it.time))
+            {
+                return Err(format!("an outvoted clock has dated {object:?}").into());
+            }
             let stamped = Vec::from_iter(catalog.bases.iter().take(1).chain(&catalog.segments));
             for object in stamped.iter().step_by(stamped.len() / SAMPLES_COUNT + 1) {
                 let _may_be_in_gap =
