@@ -282,8 +282,8 @@ impl Log {
         self.shared.state.lock().failure.clone()
     }
 
-    /// Checks that every segment in use or prepared still has its name, header and length.
-    /// Blocks, but delays no write.
+    /// Checks that every segment in use or prepared still has its name, header, length and last
+    /// frame. Blocks, but delays no write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.
@@ -291,7 +291,13 @@ impl Log {
         // No handle on a segment itself is kept, because that would put its recycling off.
         let describe = |it: &Arc<Segment>| {
             let file = Arc::clone(&it.file);
-            (it.sequence, it.path.clone(), file, it.length_min)
+            (
+                it.sequence,
+                it.path.clone(),
+                file,
+                it.extent(),
+                it.witnesses(),
+            )
         };
         let in_use = || {
             let mut files = self.shared.preallocator.ready(describe);
@@ -306,13 +312,15 @@ impl Log {
             );
             files
         };
-        for (sequence, path, file, length_min) in in_use() {
+        for (sequence, path, file, extent, witnesses) in in_use() {
             // A segment leaves the map before a purge renames or removes it.
             let is_in_use = || in_use().iter().any(|it| it.0 == sequence);
             let error = if file.is_displaced(&path) {
                 Error::Displaced { path }
-            } else if has_lost_header(&*file) || file.length().is_ok_and(|it| it < length_min) {
+            } else if has_lost_header(&*file) || file.length().is_ok_and(|it| it < extent) {
                 Error::Emptied { path }
+            } else if (witnesses.iter().flatten()).any(|it| it.is_missing_in(&*file)) {
+                Error::Displaced { path }
             } else {
                 continue;
             };

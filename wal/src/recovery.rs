@@ -24,7 +24,8 @@ use crate::log::{Recovery, TornTail};
 use crate::metrics::{Metrics, add};
 use crate::record::{FRAME_HEADER_BYTES, Kind, Record, StreamState, decode_record};
 use crate::segment::{
-    Frame, HEADER_BYTES, Name, Segment, SegmentReader, Watermark, create_segment, decode_header,
+    Frame, HEADER_BYTES, Name, Segment, SegmentReader, Watermark, Witness, create_segment,
+    decode_header,
 };
 use crate::storage::Storage;
 use crate::table::{Location, Table};
@@ -249,6 +250,10 @@ impl Scan {
             self.replay_frame(segment, &frame)?;
             checksum = frame.checksum;
             self.last_frame = Some(end);
+            segment.note_frame(Witness {
+                offset: end,
+                checksum,
+            });
             end += frame.length;
         }
         self.tail = Some((Arc::clone(segment), end, checksum));

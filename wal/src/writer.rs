@@ -20,7 +20,7 @@ use crate::log::Shared;
 use crate::metrics::add;
 use crate::record::{FRAME_HEADER_BYTES, StreamState, seal_frame};
 use crate::recovery::Recovered;
-use crate::segment::{HEADER_BYTES, Segment, Watermark};
+use crate::segment::{HEADER_BYTES, Segment, Watermark, Witness};
 
 /// What only the writer thread touches.
 #[derive(Debug)]
@@ -219,7 +219,7 @@ impl Writer {
             .map_err(|_| Error::corruption(&self.segment.path, self.offset, "segment too long"))?;
         let checksum = seal_frame(frame, sequence, offset, self.previous);
         let length = frame.len();
-        Self::extend(
+        let extent = Self::extend(
             &self.zeros,
             &self.shared,
             &self.segment,
@@ -232,6 +232,11 @@ impl Writer {
         )));
         let written = self.segment.file.write_at(self.offset, frame);
         written.map_err(|source| Error::io("write", &self.segment.path, source))?;
+        self.segment.extend_to(extent);
+        self.segment.note_frame(Witness {
+            offset: self.offset,
+            checksum,
+        });
         failpoint!("wal-append-before-sync", |text| Err(Error::failpoint(
             "sync",
             &self.segment.path,
@@ -297,11 +302,17 @@ impl Writer {
     }
 
     /// Keeps written bytes ahead of the end of the log, in steps, so that only
-    /// one sync per step has to commit a new file length.
-    fn extend(zeros: &[u8], shared: &Shared, segment: &Segment, end: u64) -> Result<(), Error> {
+    /// one sync per step has to commit a new file length. Returns the extent that
+    /// the file has once it is written up to `end`.
+    fn extend(zeros: &[u8], shared: &Shared, segment: &Segment, end: u64) -> Result<u64, Error> {
         let extent = segment.extent();
         if end <= extent {
-            return Ok(());
+            return Ok(extent);
+        }
+        // If another program has cut the file, its new length would hide the hole from any check.
+        if segment.file.length().is_ok_and(|it| it < extent) {
+            let path = segment.path.clone();
+            return Err(Error::Emptied { path });
         }
         let full = shared.config.segment_bytes.max(end);
         let target = (end + EXTEND_BYTES).min(full);
@@ -315,8 +326,7 @@ impl Writer {
             .file
             .fill_at(end, zeros.get(..ahead).unwrap_or_default());
         written.map_err(|source| Error::io("extend", &segment.path, source))?;
-        segment.extend_to(target);
-        Ok(())
+        Ok(target)
     }
 
     fn sync(&self) -> Result<(), Error> {

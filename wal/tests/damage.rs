@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proptest::prelude::{ProptestConfig, any, prop_assert, proptest};
-use quoin_wal::storage::FaultyStorage;
+use quoin_wal::storage::{FaultyStorage, FileStorage};
 use quoin_wal::{Error, Log, Recovery};
 
 use harness::{append, small_config};
@@ -247,4 +247,49 @@ fn golden_like() -> (PathBuf, Vec<u8>) {
             .1
     });
     (path, content.clone())
+}
+
+#[test]
+fn an_open_log_notices_a_cut_segment_whether_it_grows_before_or_afterwards() {
+    for is_cut_first in [false, true] {
+        let (storage, config) = (FaultyStorage::new(0), small_config("/log".as_ref()));
+        let prepared_bytes = config.first_segment_bytes;
+        let (log, _) = Log::open(Arc::new(storage.clone()), config).unwrap();
+        let paths = storage.files().into_iter().map(|it| it.0);
+        let first = paths.filter(|it| is_segment(it)).min().unwrap();
+        let grow = || {
+            let (waiter, mut large) = (harness::Waiter::new(), harness::entry(1, 1));
+            large.payload = vec![1; 20 << 10].into();
+            log.append(&[large], waiter.completion());
+            waiter.wait()
+        };
+        let noticed = if is_cut_first {
+            storage.set_length(&first, prepared_bytes - 1).unwrap();
+            grow()
+        } else {
+            grow().unwrap();
+            log.check_files().unwrap();
+            storage.set_length(&first, prepared_bytes + 1).unwrap();
+            log.check_files()
+        };
+        assert!(matches!(noticed, Err(Error::Emptied { path }) if path == first));
+    }
+}
+
+#[test]
+fn an_open_log_notices_an_older_copy_of_its_segment_although_it_appends_to_that() {
+    for appended_count in [0, 1] {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, _) = Log::open(Arc::new(FileStorage), small_config(directory.path())).unwrap();
+        append(&log, 1..3, 1);
+        let files = std::fs::read_dir(&directory).unwrap();
+        let paths = files.map(|it| it.unwrap().path());
+        let first = paths.filter(|it| is_segment(it)).min().unwrap();
+        let older = std::fs::read(&first).unwrap();
+        append(&log, 3..5, 1);
+        log.check_files().unwrap();
+        std::fs::write(&first, older).unwrap();
+        (0..appended_count).for_each(|_| append(&log, 5..7, 1));
+        assert!(matches!(log.check_files(), Err(Error::Displaced { path }) if path == first));
+    }
 }

@@ -11,7 +11,7 @@ mod preallocator;
 mod reader;
 mod watermark;
 
-pub(crate) use handle::Segment;
+pub(crate) use handle::{Segment, Witness};
 pub use header::FORMAT_VERSION;
 pub(crate) use header::{HEADER_BYTES, decode_header, encode_header, has_lost_header, read_header};
 pub(crate) use name::{LOCK_FILE_NAME, Name};
