@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quoin_base::{atomic_file, volume::if_present};
 use quoin_store::backend::{engine_in, is_full};
@@ -113,17 +113,18 @@ pub fn is_own_directory(member: &Path, log: &Path) -> bool {
     (ids(&member.join(LAST_START)).first()).is_some_and(|id| ids(&log.join(STARTS)).contains(id))
 }
 
+/// The two files that [`record`] writes.
+pub fn records(member: &Path, log: &Path) -> [PathBuf; 2] {
+    [member.join(LAST_START), log.join(STARTS)]
+}
+
 /// Records the start with the random `id`. An inner log gets it too, because it may be the copy
 /// that a move has left behind. The caller has locked the log, and found that it fits. Blocks.
 ///
 /// # Errors
 /// A file cannot be written, unless the volume is full and the two still belong together.
 pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
-    let (last, starts, id) = (
-        member.join(LAST_START),
-        log.join(STARTS),
-        format!("{id:016x}\n"),
-    );
+    let ([last, starts], id) = (records(member, log), format!("{id:016x}\n"));
     // The state's id stays near the top, however many starts end between the two writes.
     let (own, mut others) = (last_start(member)?, ids_in(&starts)?);
     let has_run = own.is_some();

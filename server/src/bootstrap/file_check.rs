@@ -1,12 +1,14 @@
-//! Stops a member whose log or backend was deleted, moved or replaced, and writes a lost
-//! `identity.json` again.
+//! Stops a member whose log or backend was deleted, moved or replaced, and writes the small files
+//! again that its next start needs.
 //!
 //! Writes to an open file succeed after its name is gone, so nothing else would notice. A timer
 //! drives the check, which keeps it off the path of a put. Simulated members do not run it.
 
-use std::{fs, io::ErrorKind, path::PathBuf, time::Duration};
+use std::path::{Path, PathBuf};
+use std::{fs, io::ErrorKind, time::Duration};
 
 use quoin_base::{atomic_file, blocking};
+use quoin_offline::{identity, pairing};
 use quoin_raft::LogStore;
 use quoin_store::backend::{Backend, FileCheck};
 use tokio::sync::watch;
@@ -21,13 +23,21 @@ struct KeptFile {
 }
 
 impl KeptFile {
+    fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            content: Vec::new(),
+            was_lost: false,
+        }
+    }
+
     fn keep(&mut self) {
         let is_lost = match fs::read(&self.path) {
-            Ok(content) if !content.is_empty() => {
+            Ok(cut) if cut.len() < self.content.len() && self.content.starts_with(&cut) => true,
+            Ok(content) => {
                 self.content = content;
                 false
             }
-            Ok(_empty) => true,
             Err(error) => error.kind() == ErrorKind::NotFound,
         };
         // By the second look, the other checks have noticed if the whole directory is going.
@@ -37,35 +47,38 @@ impl KeptFile {
             && atomic_file::write(&self.path, &self.content).is_ok()
         {
             let path = self.path.display();
-            tracing::warn!(%path, "a file was deleted or emptied, and is written again");
+            tracing::warn!(%path, "a file was deleted or truncated, and is written again");
         }
     }
+}
+
+/// The files without which the next start would be refused.
+pub(super) fn kept_paths(member: &Path, log: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::from(pairing::records(member, log));
+    paths.push(member.join(identity::FILE_NAME));
+    paths
 }
 
 /// Runs until the log is gone, and reports that to `failed`. The backend reports its own failure.
 pub(super) async fn run(
     log: LogStore,
     backend: Backend,
-    member_directory: PathBuf,
+    kept_paths: Vec<PathBuf>,
     failed: watch::Sender<Option<String>>,
 ) {
     let mut state = FileCheck::new(backend.clone());
-    let mut identity = KeptFile {
-        path: member_directory.join(quoin_offline::identity::FILE_NAME),
-        content: Vec::new(),
-        was_lost: false,
-    };
+    let mut kept = Vec::from_iter(kept_paths.into_iter().map(KeptFile::new));
     loop {
         let (log, backend) = (log.clone(), backend.clone());
         let checked = blocking::spawn(move || {
             state.run();
             let checked = log.check_files();
             if checked.is_ok() && backend.failure().is_none() {
-                identity.keep();
+                kept.iter_mut().for_each(KeptFile::keep);
             }
-            checked.map(|()| (state, identity))
+            checked.map(|()| (state, kept))
         });
-        (state, identity) = match checked.await {
+        (state, kept) = match checked.await {
             Ok(Ok(checks)) => checks,
             Ok(Err(error)) => {
                 failed.send_replace(Some(error.to_string()));

@@ -132,18 +132,20 @@ async fn an_emptied_backend_is_reported_before_the_next_scrub_is_due() {
 }
 
 #[tokio::test]
-async fn a_lost_identity_is_written_again() {
+async fn a_lost_file_that_the_next_start_needs_is_written_again() {
     let mut cluster = member("redb").await;
-    let path = cluster.member(0).unwrap().data.join("member/identity.json");
-    let content = fs::read(&path).unwrap();
-    let harms: [fn(&Path); 2] = [
+    let directory = cluster.member(0).unwrap().data.join("member");
+    let paths = ["identity.json", "START", "wal/STARTS"].map(|it| directory.join(it));
+    let contents = || paths.each_ref().map(|path| fs::read(path).ok());
+    let whole = contents();
+    let harms: [fn(&PathBuf); 3] = [
         |path| fs::remove_file(path).unwrap(),
         |path| fs::write(path, "").unwrap(),
+        |path| fs::write(path, &fs::read(path).unwrap()[..9]).unwrap(),
     ];
     for harm in harms {
-        harm(&path);
-        let is_back = || fs::read(&path).is_ok_and(|it| it == content);
-        wait::until_true("the identity", DEADLINE, is_back)
+        paths.iter().for_each(harm);
+        wait::until_true("the files", DEADLINE, || contents() == whole)
             .await
             .unwrap();
     }
