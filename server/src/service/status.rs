@@ -205,7 +205,8 @@ pub(crate) fn quarantined(divergence: Option<Divergence>) -> Status {
     let since = divergence.map_or(0, |divergence| divergence.differed_index);
     Status::unavailable(format!(
         "quoin: the state of this member differs from that of the other members since log index \
-         {since}: ask another member, and run 'quoinctl member repair' for this one"
+         {since}: it is wrong or unreadable, so ask another member, and run 'quoinctl member \
+         repair' for this one"
     ))
 }
 

@@ -145,6 +145,10 @@ impl Findings {
                     "if it was removed, keep it stopped and take it out of --endpoints; otherwise \
                      check its address, and start it"
                 }
+                _ if member.listed.as_ref().is_some_and(|it| it.name.is_empty()) => {
+                    "it was added and has never started: start it, or run 'quoinctl member remove' \
+                     with its id"
+                }
                 _ => {
                     "start it if it is down; otherwise read its log, and give its address from \
                       here in --endpoints, or a longer --dial-timeout"

@@ -91,9 +91,9 @@ fn advice_for_data(survey: &Survey) -> String {
     let compacted = |it: &Answer| it.metrics.value("etcd_debugging_mvcc_compact_revision");
     if (survey.answers()).any(|it| compacted(it) >= Some(revision as f64)) {
         return format!(
-            "run 'quoinctl defrag --cluster', since the history is compacted. If that frees too \
-             little, delete keys and compact, or {RAISE}. The keys of the last deletion take room \
-             until a later revision is compacted. {largest}"
+            "the history is compacted, so delete keys and compact, or {RAISE}. The keys of the \
+             last deletion take room until a later revision is compacted. On etcd, first try \
+             'quoinctl defrag --cluster'. {largest}"
         );
     }
     format!(
