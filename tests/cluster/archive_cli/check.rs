@@ -78,6 +78,7 @@ async fn an_idle_cluster_replaces_a_base_that_went_to_a_bare_mount_point() {
     site.wait_logged("the archive has a gap, which a new base closes")
         .await;
     site.wait_object("owner.json").await;
+    wait_gauge(&site.cluster, "bases_total", |it| it == 2).await;
     site.cluster.process(0).unwrap().pause().unwrap();
     fs::rename(site.path("archive"), site.path("bare")).unwrap();
     fs::rename(site.path("share"), site.path("archive")).unwrap();
@@ -303,8 +304,14 @@ async fn a_timeline_that_returns_after_an_empty_start_is_no_copy() {
     site.wait_logged("an older timeline has appeared").await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
     let new = site.wait_roles(&["rival", "rival"]).await.remove(1);
+    // The old timeline ends at revision 2.
+    site.write(&["put who new", "put who newer"]).await;
+    let extract = "archive extract archive a.db --to=3";
+    site.says(extract, 1, "may not descend");
+    site.says("diff who --archive=archive --from=3", 0, &new);
     site.run(&format!("archive take-over archive --timeline={new}"), 0);
     wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    assert_eq!(site.json(extract)["timeline"], new);
 }
 
 #[tokio::test]

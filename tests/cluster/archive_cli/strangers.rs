@@ -47,7 +47,7 @@ async fn the_archive_of_a_stranger_that_ran_meanwhile_is_taken_only_by_name() {
 }
 
 #[tokio::test]
-async fn an_unrelated_earlier_owner_is_the_past_only_of_an_empty_cluster() {
+async fn an_unrelated_earlier_owner_is_taken_only_by_name() {
     let mut site = Site::start(Options::new(1)).await;
     site.write(&["put /a 2", "put /a 3", "put /a rehearsed"])
         .await;
@@ -57,7 +57,8 @@ async fn an_unrelated_earlier_owner_is_the_past_only_of_an_empty_cluster() {
     site.cluster.start_all().unwrap();
     site.cluster.wait_ready().await.unwrap();
     site.wait_archived().await;
-    site.says("diff /a --archive=archive --from=4", 0, "deleted /a");
+    let diff = "diff /a --archive=archive --from=4";
+    site.says(diff, 0, "deleted /a");
 
     site.write(&["put /a own"]).await;
     let listed = site.json("archive list archive");
@@ -72,6 +73,7 @@ async fn an_unrelated_earlier_owner_is_the_past_only_of_an_empty_cluster() {
     let (rehearsal, own) = (id(true), id(false));
     let revert = "revert /a --archive=archive --yes";
     site.says(&format!("{revert} --to={time}"), 1, "may not descend");
+    site.says("archive extract archive a.db --to=4", 0, "has data too");
     site.run(&format!("archive take-over archive {own}"), 0);
     for to in ["4", &time] {
         for verb in [revert, "archive extract archive a.db"] {
@@ -80,6 +82,14 @@ async fn an_unrelated_earlier_owner_is_the_past_only_of_an_empty_cluster() {
     }
     site.run(&format!("{revert} --to=4 {rehearsal}"), 0);
     site.says("get /a", 0, "rehearsed");
+
+    site.wait_archived().await;
+    site.cluster.kill_all().unwrap();
+    site.cluster = site.prepare_other(&["--initial-cluster-token=empty"]);
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.wait_archived().await;
+    site.says(diff, 1, "may not descend");
 }
 
 #[tokio::test]

@@ -62,8 +62,6 @@ pub struct Catalog {
     pub(super) inherited: Option<Position>,
     /// The epochs of the history that wrote the objects; empty if it had none.
     pub(super) lineage: Lineage,
-    /// `Owner::disputed` names it.
-    pub(super) is_doubted: bool,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
     pub(super) unreadable: Option<Fault>,
     outlived: Outlived,
@@ -175,7 +173,6 @@ impl Catalog {
             link: Link::Continued,
             inherited: None,
             lineage: Lineage::default(),
-            is_doubted: false,
             forked_after: None,
             unreadable: None,
         })

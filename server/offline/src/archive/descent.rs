@@ -1,7 +1,8 @@
 //! Follows a timeline's recorded parents, which tells its cluster's past from that of a drill.
 //!
 //! Ownership says which timeline an unattended restore takes. It does not say whose data that
-//! timeline continues: a drill may have owned the archive before production was restored.
+//! timeline continues: a drill may have owned the archive before production was restored. Nor
+//! does the order of the owners, since an earlier one may be a test cluster or a rehearsal.
 
 use quoin_archive::Parent;
 use quoin_failpoint::planted;
@@ -85,8 +86,7 @@ pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Cat
 
 /// Marks what a reader of the past of the timeline `tip` takes only by name: the timelines from
 /// which `tip` is not known to descend, and the branches that its ancestors have left.
-/// A cluster that `is_empty` has no past of its own, and may be looking for its lost predecessor.
-pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>, is_empty: bool) {
+pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
     let tip = catalogs.iter().find(|it| Some(it.id()) == tip);
     let mut line = tip.map_or_else(Vec::new, |tip| ancestors(tip, catalogs));
     if let Some(last) = line.iter().position(|it| it.is_parent_presumed()) {
@@ -100,9 +100,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>, is_empty: bool) {
             .and_then(|it| it.parent.as_ref())
             .map(Parent::position);
         let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
-            || line.last().is_none_or(|root| {
-                may_precede(it, root) && (is_empty || predates_parents(it, root))
-            })
+            || line.is_empty()
             || planted!("archive-descent-ignored");
         View {
             is_disputed: !is_past,
@@ -127,26 +125,22 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>, is_empty: bool) {
     }
 }
 
+/// While `rival` contests the owner, either may be production, so only their common past is safe.
+/// The rival's own timeline comes with a warning.
+pub(super) fn narrow_to_common_past(catalogs: &mut [Catalog], rival: &str) {
+    let Some(rival) = catalogs.iter().find(|it| it.id() == rival) else {
+        return;
+    };
+    let line = ancestors(rival, catalogs).into_iter();
+    let line = Vec::from_iter(line.map(|it| it.id().to_owned()));
+    for catalog in catalogs {
+        catalog.is_disputed |= line.iter().all(|id| id != catalog.id());
+    }
+}
+
 fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {
     let id = &child.parent.as_ref()?.timeline;
     all.iter().find(|it| it.id() == id)
-}
-
-/// Whether `root` may have followed `older` under a release before 0.8.0, which recorded neither
-/// parents nor epochs. Otherwise an earlier owner may as well be a test cluster or a rehearsal.
-fn predates_parents(older: &Catalog, root: &Catalog) -> bool {
-    older.objects().all(|it| it.epoch.is_none()) && root.objects().any(|it| it.epoch.is_none())
-}
-
-/// Whether the order of the owners makes `older` the past of `root`. An owner with a parent is only
-/// one of two candidates, because `root` may have been made from that parent too.
-fn may_precede(older: &Catalog, root: &Catalog) -> bool {
-    let is_earlier = older.role < root.role || root.role == Role::Copy;
-    matches!(older.role, Role::Former(_) | Role::Owner | Role::Successor)
-        && is_earlier
-        && !older.is_doubted
-        && older.parent.is_none()
-        && root.parent.is_none()
 }
 
 fn sequel_of(parent: &Catalog, child: &Catalog) -> Option<Sequel> {

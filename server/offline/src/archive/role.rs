@@ -5,7 +5,7 @@
 use quoin_archive::Owner;
 
 use super::catalog::Catalog;
-use super::descent::{ancestors, view_from};
+use super::descent::{ancestors, narrow_to_common_past, view_from};
 
 /// The standing of a timeline in its archive. Of two that are no rivals, the greater is the later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +54,6 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     let roles = Vec::from_iter(catalogs.iter().map(role_of));
     for (catalog, role) in catalogs.iter_mut().zip(roles) {
         catalog.role = role;
-        catalog.is_doubted = owner.disputed.contains(catalog.timeline.id());
         catalog.is_contested = role == Role::Owner && owner.contested_by.is_some();
     }
     let current = catalogs.iter().filter(|it| it.role >= Role::Owner);
@@ -62,7 +61,10 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
         let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
         successors.for_each(|it| it.role = Role::Rival);
     }
-    view_from(catalogs, owner.timeline(), false);
+    view_from(catalogs, owner.timeline());
+    if let Some(rival) = &owner.contested_by {
+        narrow_to_common_past(catalogs, rival);
+    }
     // Readers warn of a successor or a rival, which may be the next production.
     let claimants = catalogs.iter_mut().filter(|it| it.role > Role::Owner);
     claimants.for_each(|it| it.is_disputed = false);

@@ -77,7 +77,9 @@ pub(super) fn timeline_text(
             parent.timeline, parent.revision
         );
     }
-    if catalog.is_disputed && catalog.role != Role::Copy {
+    if catalog.is_disputed && catalog.is_contested {
+        text += "\nNote: its rival is not known to descend from it, so its points need --timeline";
+    } else if catalog.is_disputed && catalog.role != Role::Copy {
         text += "\nNote: the owner is not known to descend from it, so its points need --timeline";
     }
     if let count @ 1.. = catalog.foreign_count {

@@ -48,8 +48,10 @@ pub(crate) async fn locate(
     let is_forked = tip.id() == own && relation_of(client, tip, None).await? == Relation::Foreign;
     let is_current = tip.id() == own && tip.end().revision <= cluster.revision && !is_forked;
     let id = tip.id().to_owned();
-    // Revision 1 is that of an empty store.
-    view_from(catalogs, Some(&id), cluster.revision <= 1);
+    // A cluster that has started empty and is still at revision 1 has no past but the owner's.
+    if cluster.revision > 1 || tip.parent.is_some() || tip.id() != own {
+        view_from(catalogs, Some(&id));
+    }
     if is_forked {
         return Ok(Place::Forked(id));
     }

@@ -93,12 +93,23 @@ impl Source {
             },
             ..failure(&error)
         })?;
+        // Revision 1 is that of an empty store.
+        let is_unrelated_claimant =
+            |it: &&Catalog| it.role > Role::Owner && it.parent.is_none() && it.end().revision > 1;
         if self.timeline.is_none() && chosen.role > Role::Owner {
             let id = chosen.timeline.id();
             crate::complain(&format!(
                 "Warning: timeline {id} does not own the archive, so an unattended restore would \
                  wait. If it is a drill's, choose another with --timeline. Otherwise run \
                  `{take_over}{id}`."
+            ));
+        } else if self.timeline.is_none()
+            && let Some(other) = catalogs.iter().find(is_unrelated_claimant)
+        {
+            crate::complain(&format!(
+                "Warning: timeline {} has data too, and is not known to descend from this one. If \
+                 it is production's, this is another cluster's state.",
+                other.id()
             ));
         }
         Ok(chosen)

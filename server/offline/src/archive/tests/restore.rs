@@ -234,7 +234,11 @@ fn the_newest_timeline_is_chosen_only_if_it_continues_the_others() {
     };
     let (restored, emptied, concurrent) = (catalog(50, 5, 8), catalog(60, 1, 2), catalog(40, 5, 8));
     assert_eq!(began(&restored, None, Target::Latest).unwrap(), 50);
-    assert_eq!(began(&restored, None, Target::Revision(4)).unwrap(), 0);
+    // Higher revisions do not show whose data a timeline continues.
+    assert!(matches!(
+        began(&restored, None, Target::Revision(4)),
+        Err(ArchiveError::Disputed(_))
+    ));
     assert_eq!(began(&emptied, None, Target::Revision(4)).unwrap(), 0);
     assert_eq!(began(&emptied, None, Target::Time(59)).unwrap(), 0);
     assert_eq!(
