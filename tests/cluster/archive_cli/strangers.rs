@@ -3,8 +3,11 @@
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{golden::testdata, moving, upgrade::unpack, wait};
 
-use super::{clock::marked_time, descent::last_time, fixture::Site, ownership::BUMP};
+use super::fixture::{Site, wait_gauge};
+use super::ownership::{BUMP, start_and_write};
+use super::{clock::marked_time, descent::last_time};
 use crate::client_tls::{command, finish};
+use crate::support::revision;
 
 const REFUSAL: &str = "nothing shows that it descends";
 
@@ -90,6 +93,41 @@ async fn an_unrelated_earlier_owner_is_taken_only_by_name() {
     site.cluster.wait_ready().await.unwrap();
     site.wait_archived().await;
     site.says(diff, 1, "may not descend");
+}
+
+#[tokio::test]
+async fn neither_an_empty_cluster_nor_the_owner_takes_a_drill_that_is_the_successor() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who production"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let mut empty = site.prepare_other(&["--initial-cluster-token=empty"]);
+    empty.start_all().unwrap();
+    wait_gauge(&empty, "bases_total", |it| it > 0).await;
+    let diff = |from: &str| format!("diff who --archive=archive --from={from}");
+    let (changes, _) = site.run_at(&empty.url(0), &diff("latest"), 0);
+    assert!(changes.contains("deleted who"), "{changes}");
+
+    let mut drill = site.prepare_other(&[]);
+    let member = drill.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive --to=2 {member} {BUMP}"),
+        0,
+    );
+    start_and_write(&mut drill, "drill").await;
+    let drilled = revision(&drill, 0).await.to_string();
+    drill.kill_all().unwrap();
+    let bare = Cluster::start(Options::new(1)).await.unwrap();
+    for cluster in [&empty, &bare] {
+        for from in [&*drilled, "latest"] {
+            let (_, errors) = site.run_at(&cluster.url(0), &diff(from), 1);
+            assert!(errors.contains("--timeline"), "{errors}");
+        }
+        site.run_at(&cluster.url(0), &diff("2"), 0);
+    }
+
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    assert_eq!(site.run(&diff("latest"), 0).0, "");
 }
 
 #[tokio::test]

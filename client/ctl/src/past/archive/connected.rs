@@ -22,10 +22,10 @@ pub(crate) enum Place {
 }
 
 /// Marks `catalogs` for a reader of the cluster's past. `cluster` was read after the listing, and
-/// `named` is the value of `--timeline`.
+/// `named` is the value of `--timeline`. Drops the timeline of a cluster that has no data yet.
 pub(crate) async fn locate(
     client: &Client,
-    catalogs: &mut [Catalog],
+    catalogs: &mut Vec<Catalog>,
     cluster: &ResponseHeader,
     named: Option<&str>,
 ) -> Result<Place, Error> {
@@ -37,8 +37,16 @@ pub(crate) async fn locate(
         ),
         Err(error) => return Err(error),
     };
+    // A cluster that has started empty and is still at revision 1 has no past but the owner's.
+    let is_blank = |it: &Catalog| it.id() == own && it.parent.is_none() && it.role != Role::Owner;
+    if cluster.revision <= 1 && named.is_none() {
+        catalogs.retain(|it| !is_blank(it));
+    }
     let find = |id: &String| catalogs.iter().find(|it| it.id() == id);
     let Some(tip) = [&own].into_iter().chain(&sources).find_map(find) else {
+        // Successors and rivals may be drills.
+        let claimants = catalogs.iter_mut().filter(|it| it.role > Role::Owner);
+        claimants.for_each(|it| it.is_disputed = true);
         return Ok(match own.is_empty() && sources.is_empty() {
             true => Place::Unknown,
             false => Place::Elsewhere,
@@ -48,10 +56,7 @@ pub(crate) async fn locate(
     let is_forked = tip.id() == own && relation_of(client, tip, None).await? == Relation::Foreign;
     let is_current = tip.id() == own && tip.end().revision <= cluster.revision && !is_forked;
     let id = tip.id().to_owned();
-    // A cluster that has started empty and is still at revision 1 has no past but the owner's.
-    if cluster.revision > 1 || tip.parent.is_some() || tip.id() != own {
-        view_from(catalogs, Some(&id));
-    }
+    view_from(catalogs, Some(&id));
     if is_forked {
         return Ok(Place::Forked(id));
     }

@@ -95,7 +95,7 @@ impl ArchivedPast {
             ));
             return Ok(State::Cluster(revision));
         }
-        let catalog = self.choose(target)?;
+        let catalog = self.undisputed(self.choose(target)?, target)?;
         if is_after_end(catalog, target)
             && (is_later_end || self.is_current(catalog))
             && let Some(revision) = revision_in_cluster(client, target).await?
@@ -350,6 +350,16 @@ impl ArchivedPast {
             .iter()
             .find(|it| it.timeline.id() == chosen.timeline.id());
         listed.ok_or_else(|| failure(&ArchiveError::Empty))
+    }
+
+    /// The newest timeline may be a drill's, and then its end is no state of this cluster.
+    fn undisputed<'a>(&'a self, chosen: &'a Catalog, to: Target) -> Result<&'a Catalog, Failure> {
+        if to != Target::Latest || self.source.timeline.is_some() || !chosen.is_disputed {
+            return Ok(chosen);
+        }
+        let claimants = self.catalogs.iter().filter(|it| it.role >= Role::Owner);
+        let ids = claimants.map(|it| it.id().to_owned()).collect();
+        (self.current()).ok_or_else(|| failure(&ArchiveError::Disputed(ids)))
     }
 
     fn current(&self) -> Option<&Catalog> {
