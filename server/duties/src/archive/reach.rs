@@ -17,6 +17,8 @@ use super::{archivist::Archivist, shared::Archive};
 const PAUSE_INTERVALS: u32 = 5;
 /// Misses in a row that count. A single one may be a throttled request, or a late head.
 const MISSES_MAX: u32 = 2;
+/// A leader's hits in a row, by the last of which the followers have reported any misses.
+const WITNESSED_HITS: u32 = MISSES_MAX + 2;
 /// The pause is this much longer while each attempt lists the archive.
 const BACKOFF: u32 = 4;
 
@@ -39,9 +41,35 @@ impl Attempt {
     }
 }
 
+/// The recent looks for the cluster's uploads.
+#[derive(Debug, Default)]
+struct Looks {
+    misses_count: u32,
+    /// The hits that it still takes to end the alert while this member leads.
+    owed_hits_count: u32,
+}
+
+impl Looks {
+    /// Returns whether the archive is out of reach. `is_absent` means that the storage answered.
+    fn note(&mut self, is_miss: bool, is_absent: bool, leads: bool) -> bool {
+        self.misses_count = match is_miss {
+            true => self.misses_count.saturating_add(1),
+            false => 0,
+        };
+        // A leader finds its own uploads also under a bare mount point.
+        self.owed_hits_count = match (is_miss, leads) {
+            (true, false) if is_absent && self.misses_count >= MISSES_MAX => WITNESSED_HITS,
+            (true, _) => self.owed_hits_count,
+            (false, true) => self.owed_hits_count.saturating_sub(1),
+            (false, false) => 0,
+        };
+        self.misses_count >= MISSES_MAX || self.owed_hits_count > 0
+    }
+}
+
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
-    let (mut misses_count, mut attempt) = (0_u32, Attempt::None);
+    let (mut looks, mut attempt) = (Looks::default(), Attempt::None);
     let mut tried_timeline = String::new();
     while let Some(check_interval) = archive
         .config
@@ -52,9 +80,9 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
         let mark = member.mark();
         if mark.timeline != tried_timeline {
             tried_timeline.clone_from(&mark.timeline);
-            (misses_count, attempt) = (0, Attempt::None);
+            (looks, attempt) = (Looks::default(), Attempt::None);
         }
-        let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;
+        let is_slowed = matches!(attempt, Attempt::Failed) && looks.misses_count >= MISSES_MAX;
         let is_current = || member.mark().timeline == mark.timeline;
         for _ in 0..if is_slowed { BACKOFF } else { 1 } {
             // A new timeline must soon clear the alert.
@@ -66,8 +94,10 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             continue;
         };
         let timeline = Timeline::new(Arc::clone(&archive.target.storage), &mark.timeline);
-        let mut miss = match blocking::run_at_low_priority("archive", move || timeline.head()).await
-        {
+        let head = blocking::run_at_low_priority("archive", move || timeline.head()).await;
+        let is_absent =
+            matches!(&head, Some(Ok(it)) if it.as_ref().and_then(|it| it.end) < Some(end));
+        let mut miss = match head {
             Some(Ok(Some(head))) if head.end >= Some(end) => None,
             Some(Err(error)) => Some(error_chain(&error)),
             _ => Some("the cluster's last uploads are not there".to_owned()),
@@ -90,8 +120,9 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
                 Err(error) => (Attempt::Failed, Some(error_chain(&error))),
             };
         }
-        misses_count = miss.as_ref().map_or(0, |_| misses_count.saturating_add(1));
-        if misses_count == MISSES_MAX {
+        let leads = member.node.status().leader == Some(member.member_id);
+        let is_out_of_reach = looks.note(miss.is_some(), is_absent, leads);
+        if looks.misses_count == MISSES_MAX {
             tracing::warn!(
                 url = %archive.config.url,
                 error = miss,
@@ -99,7 +130,7 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
                  credentials, and that no other cluster uploads to it"
             );
         }
-        archive.figures.lock().is_out_of_reach = misses_count >= MISSES_MAX;
+        archive.figures.lock().is_out_of_reach = is_out_of_reach;
     }
 }
 
@@ -148,6 +179,19 @@ fn try_restore(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_lacked_the_uploads_is_not_cleared_by_its_own_before_the_others_have_looked() {
+        for (is_absent, leads, alerts_count) in
+            [(true, true, 3), (true, false, 0), (false, true, 0)]
+        {
+            let mut looks = Looks::default();
+            let alerts = [(); 2].map(|()| looks.note(true, is_absent, false));
+            assert_eq!(alerts, [false, true]);
+            let hits = (0..9).take_while(|_| looks.note(false, false, leads));
+            assert_eq!(hits.count(), alerts_count, "{is_absent} {leads}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_attempt_that_opened_no_segment_is_repeated_once_there_is_one() {
