@@ -16,16 +16,19 @@ use tokio::sync::watch;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// A file that only the next start reads.
-struct KeptFile {
+pub(super) struct KeptFile {
     path: PathBuf,
+    /// Nothing in this process rewrites it, so any other content is foreign, as an older copy is.
+    is_fixed: bool,
     content: Vec<u8>,
     was_lost: bool,
 }
 
 impl KeptFile {
-    fn new(path: PathBuf) -> Self {
+    fn new(path: PathBuf, is_fixed: bool) -> Self {
         Self {
             path,
+            is_fixed,
             content: Vec::new(),
             was_lost: false,
         }
@@ -34,6 +37,7 @@ impl KeptFile {
     fn keep(&mut self) {
         let is_lost = match fs::read(&self.path) {
             Ok(cut) if cut.len() < self.content.len() && self.content.starts_with(&cut) => true,
+            Ok(found) if self.is_fixed && !self.content.is_empty() => found != self.content,
             Ok(content) => {
                 self.content = content;
                 false
@@ -47,27 +51,26 @@ impl KeptFile {
             && atomic_file::write(&self.path, &self.content).is_ok()
         {
             let path = self.path.display();
-            tracing::warn!(%path, "a file was deleted or truncated, and is written again");
+            tracing::warn!(%path, "a file was deleted or damaged, and is written again");
         }
     }
 }
 
 /// The files without which the next start would be refused.
-pub(super) fn kept_paths(member: &Path, log: &Path) -> Vec<PathBuf> {
-    let mut paths = Vec::from(pairing::records(member, log));
-    paths.push(member.join(identity::FILE_NAME));
-    paths
+pub(super) fn kept_files(member: &Path, log: &Path) -> [KeptFile; 3] {
+    let [last, starts] = pairing::records(member, log).map(|path| KeptFile::new(path, true));
+    let identity = KeptFile::new(member.join(identity::FILE_NAME), false);
+    [last, starts, identity]
 }
 
 /// Runs until the log is gone, and reports that to `failed`. The backend reports its own failure.
 pub(super) async fn run(
     log: LogStore,
     backend: Backend,
-    kept_paths: Vec<PathBuf>,
+    mut kept: [KeptFile; 3],
     failed: watch::Sender<Option<String>>,
 ) {
     let mut state = FileCheck::new(backend.clone());
-    let mut kept = Vec::from_iter(kept_paths.into_iter().map(KeptFile::new));
     loop {
         let (log, backend) = (log.clone(), backend.clone());
         let checked = blocking::spawn(move || {

@@ -282,7 +282,7 @@ async fn open_and_start(
     super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone());
     super::redials::spawn(&core.context);
     let (backend, failure) = (stores.backend.clone(), core.failure.clone());
-    let kept = file_check::kept_paths(&config.member_directory(), &config.wal_directory);
+    let kept = file_check::kept_files(&config.member_directory(), &config.wal_directory);
     let files = file_check::run(log, backend, kept, failure);
     core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {

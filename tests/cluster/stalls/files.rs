@@ -149,6 +149,12 @@ async fn a_lost_file_that_the_next_start_needs_is_written_again() {
             .await
             .unwrap();
     }
+    // The list as it was before this start.
+    let starts = fs::read_to_string(&paths[2]).unwrap();
+    fs::write(&paths[2], starts.split_once('\n').unwrap().1).unwrap();
+    wait::until_true("the list of starts", DEADLINE, || contents() == whole)
+        .await
+        .unwrap();
     cluster.kill(0).unwrap();
     cluster.start_all().unwrap();
     assert_eq!(get(&cluster, 0, "k").await.unwrap(), "new");
