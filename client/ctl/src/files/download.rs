@@ -9,7 +9,7 @@ use futures_util::future::{OptionFuture, join_all};
 use quoin_base::atomic_file;
 use quoin_client::proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
-use quoin_client::{Client, Error};
+use quoin_client::{Client, Error, ServerErrorKind};
 use quoin_offline::{BackupWriter, KeyFile, Unfinished};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -126,10 +126,15 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
         }
     } else if matches!(moving, Ok(Ok(status)) if may_lag(&status)) {
         "another cluster takes the writes (see `quoinctl move status`)"
-    } else if let Ok(Ok(_)) = timeout(limit, client.get("health")).await {
-        return Ok(true);
     } else {
-        "the member answers no linearizable read (see `quoinctl status`)"
+        match timeout(limit, client.get("health")).await {
+            Ok(Ok(_)) => return Ok(true),
+            // The download is refused too, and says why.
+            Ok(Err(error)) if error.server_kind() == Some(ServerErrorKind::PermissionDenied) => {
+                return Ok(false);
+            }
+            _ => "the member answers no linearizable read (see `quoinctl status`)",
+        }
     };
     crate::complain(&format!(
         "Warning: {problem}, so the snapshot may lack some writes"
