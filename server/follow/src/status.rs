@@ -134,9 +134,13 @@ fn next_with_way_back(local: &Local, figures: &Figures) -> String {
         true => "etcd has no fence meanwhile; ",
         false => "",
     };
+    let alarm = match local.alarms.list(0).is_empty() {
+        true => "",
+        false => "once `quoinctl status` shows no alarm, ",
+    };
     format!(
-        "{limit}{fence}`quoinctl move back` returns to etcd{}; to stay, run `quoinctl move \
-         finish`, then stop etcd",
+        "{limit}{fence}{alarm}`quoinctl move back` returns to etcd{}; to stay, run `quoinctl \
+         move finish`, then stop etcd",
         time.unwrap_or_default()
     )
 }

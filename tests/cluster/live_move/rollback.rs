@@ -15,7 +15,7 @@ use quoin_tests::{http, wait};
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
 };
-use crate::client_tls::{command, succeed};
+use crate::client_tls::{command, finish, succeed};
 use crate::support::{CALM, Watch, get, key, put, put_request, revision};
 
 const REPLICATING_CUT: &str = "move cut --yes --force --max-pause=20s --reverse-replication";
@@ -169,6 +169,26 @@ async fn held_history_is_reported_and_then_given_up_before_the_quota() {
     problem(&quoin, "a compaction needed the space").await;
     ctl(&quoin, &format!("compaction {} --physical", last + 1)).unwrap();
     fill(&quoin, "k", 15).await;
+}
+
+#[tokio::test]
+async fn a_full_cluster_is_told_what_stops_its_rollback_and_can_finish() {
+    let (_etcd, quoin) = cut(&[]).await;
+    let advice = "no alarm, `quoinctl move back`";
+    assert!(!ctl(&quoin, "move status").unwrap().contains(advice));
+    let request = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: 1,
+        alarm: AlarmType::Nospace.into(),
+    };
+    let mut client = MaintenanceClient::new(quoin.channel(0).unwrap());
+    client.alarm(request).await.unwrap();
+    eventually(&quoin, "move status", advice).await;
+    ctl(&quoin, "move back --yes").unwrap_err();
+    let line = format!("--endpoints={} move finish --yes", quoin.url(0));
+    let (_, output, errors) = finish(&mut command(&line), "");
+    assert!(output.contains("etcd is fenced"), "{output}");
+    assert!(!errors.contains("Problem"), "{errors}");
 }
 
 #[tokio::test]

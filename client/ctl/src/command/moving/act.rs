@@ -200,10 +200,15 @@ async fn send(
     replicates: bool,
 ) -> Result<MoveResponse, Failure> {
     let mut monitor = Monitor::start();
+    // `finish` leaves the fence unconfirmed for a moment, and its answer says how that ended.
+    let hides_problems = request.verb() == Verb::Finish;
     let polls = async {
         loop {
             tokio::time::sleep(POLL_PAUSE).await;
-            if let Ok(status) = status::ask(client).await {
+            if let Ok(mut status) = status::ask(client).await {
+                if hides_problems {
+                    status.problem.clear();
+                }
                 monitor.show(&status);
             }
         }
