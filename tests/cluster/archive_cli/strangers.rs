@@ -7,7 +7,7 @@ use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
 use super::{clock::marked_time, descent::last_time};
 use crate::client_tls::{command, finish};
-use crate::support::revision;
+use crate::support::{get, revision};
 
 const REFUSAL: &str = "nothing shows that it descends";
 
@@ -123,11 +123,36 @@ async fn neither_an_empty_cluster_nor_the_owner_takes_a_drill_that_is_the_succes
             assert!(errors.contains("--timeline"), "{errors}");
         }
         site.run_at(&cluster.url(0), &diff("2"), 0);
+        let (_, errors) = site.run_at(&cluster.url(0), "history who --archive=archive", 1);
+        assert!(errors.contains("--timeline"), "{errors}");
     }
 
     site.cluster.start_all().unwrap();
     site.cluster.wait_ready().await.unwrap();
     assert_eq!(site.run(&diff("latest"), 0).0, "");
+}
+
+#[tokio::test]
+async fn a_repeated_refill_of_an_empty_cluster_does_not_take_its_own_timeline() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put a 1", "put b 1"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let mut empty = site.prepare_other(&["--initial-cluster-token=empty"]);
+    empty.start_all().unwrap();
+    wait_gauge(&empty, "bases_total", |it| it > 0).await;
+    let while_empty = chrono::Utc::now().to_rfc3339();
+    let revert = |key: &str, to: &str| format!("revert {key} --archive=archive --yes --to={to}");
+    site.run_at(&empty.url(0), &revert("a", "latest"), 0);
+    let mut advice = String::new();
+    for to in ["latest", "2", &while_empty] {
+        advice = site.run_at(&empty.url(0), &revert("b", to), 1).1;
+        assert!(advice.contains("could be of either"), "{to}: {advice}");
+    }
+    let mut words = advice.split_whitespace();
+    let owner = words.find(|it| it.starts_with("--timeline=")).unwrap();
+    let named = revert("b", &format!("latest {owner}"));
+    site.run_at(&empty.url(0), &named, 0);
+    assert_eq!(get(&empty, 0, "b").await.as_deref(), Some("1"));
 }
 
 #[tokio::test]

@@ -45,7 +45,9 @@ pub fn choose(
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
-    if catalogs.iter().any(|it| has_passed_on(it, target)) {
+    if catalogs.iter().any(|it| has_passed_on(it, target))
+        && catalogs.iter().any(|it| !it.is_disputed)
+    {
         catalogs.retain(|it| !it.is_disputed);
     }
     let is_outdone = |it: &Catalog| outdone.iter().any(|id| id == it.id());

@@ -84,6 +84,15 @@ pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Cat
     line
 }
 
+/// Whether the recorded parents of two timelines meet, even at one that is no longer among `all`.
+pub fn are_related(one: &Catalog, other: &Catalog, all: &[Catalog]) -> bool {
+    let origin = |tip| {
+        let oldest = ancestors(tip, all).pop().unwrap_or(tip);
+        (oldest.parent.as_ref()).map_or(oldest.id(), |it| it.timeline.as_str())
+    };
+    origin(one) == origin(other)
+}
+
 /// Marks what a reader of the past of the timeline `tip` takes only by name: the timelines from
 /// which `tip` is not known to descend, and the branches that its ancestors have left.
 pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {

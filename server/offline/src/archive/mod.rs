@@ -27,7 +27,7 @@ mod versions;
 
 pub use catalog::{Catalog, Span};
 pub use choice::{Target, choose, is_own_time};
-pub use descent::{Sequel, view_from};
+pub use descent::{Sequel, are_related, view_from};
 pub use error::{ArchiveError, Fault};
 pub(crate) use founding::PROMOTION_BUMP_MAX;
 pub use founding::{FoundingError, History, REVISION_BUMP};

@@ -60,8 +60,8 @@ fn explain(
     before: Option<i64>,
     seen: i64,
 ) -> Failure {
-    const KEEP: &str =
-        "Do not compact meanwhile: after a compaction, both need --archive or a backup.";
+    const KEEP: &str = "Do not compact meanwhile: after a compaction, both need --archive or a \
+                        backup. A revision of another cluster's timeline needs its --timeline.";
     if let Some(before) = before {
         crate::complain(&format!(
             "{done_count} of {parts_count} parts were made. If the next one got no answer, it may \

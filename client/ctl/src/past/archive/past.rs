@@ -11,7 +11,7 @@ use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
-    ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
+    ArchiveError, Catalog, Position, Role, Target, Versions, are_related, choose, is_own_time,
 };
 use tonic::Code;
 
@@ -96,6 +96,7 @@ impl ArchivedPast {
             return Ok(State::Cluster(revision));
         }
         let catalog = self.undisputed(self.choose(target)?, target)?;
+        self.check_refill(catalog, target)?;
         if is_after_end(catalog, target)
             && (is_later_end || self.is_current(catalog))
             && let Some(revision) = revision_in_cluster(client, target).await?
@@ -302,8 +303,10 @@ impl ArchivedPast {
     }
 
     fn searched(&self) -> Result<&Catalog, Failure> {
-        let current = self.current().filter(|it| self.source.includes(it));
-        current.map_or_else(|| self.choose(Target::Latest), Ok)
+        match self.current().filter(|it| self.source.includes(it)) {
+            Some(current) => Ok(current),
+            None => self.undisputed(self.choose(Target::Latest)?, Target::Latest),
+        }
     }
 
     fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
@@ -360,6 +363,36 @@ impl ArchivedPast {
         let claimants = self.catalogs.iter().filter(|it| it.role >= Role::Owner);
         let ids = claimants.map(|it| it.id().to_owned()).collect();
         (self.current()).ok_or_else(|| failure(&ArchiveError::Disputed(ids)))
+    }
+
+    /// While a cluster is empty, `target` means the owner's state. A revert that refills it must
+    /// not mean the cluster's own when the operator repeats it.
+    fn check_refill(&self, chosen: &Catalog, target: Target) -> Result<(), Failure> {
+        let is_unnamed_own = self.is_current(chosen) && self.source.timeline.is_none();
+        let has_owned = matches!(chosen.role, Role::Former(_));
+        let owner = (self.catalogs.iter())
+            .find(|it| it.role == Role::Owner && !are_related(it, chosen, &self.catalogs));
+        let Some(owner) = owner.filter(|_| is_unnamed_own && !has_owned) else {
+            return Ok(());
+        };
+        let is_ambiguous = match target {
+            Target::Latest | Target::Position(_) => true,
+            Target::Revision(revision) => revision <= owner.end().revision,
+            // Revision 1 is that of an empty store.
+            Target::Time(time) => (chosen.dated()).all(|it| it.to.revision <= 1 || it.time > time),
+        };
+        if !is_ambiguous {
+            return Ok(());
+        }
+        let text = "this cluster does not descend from the archive's owner, and that point could \
+                    be of either";
+        let mut failure = Failure::new(STATUS_ERROR, text);
+        failure.diagnosis = format!(
+            "Next: add --timeline={} for the owner's state, or --timeline={} for this cluster's",
+            owner.id(),
+            chosen.id()
+        );
+        Err(failure)
     }
 
     fn current(&self) -> Option<&Catalog> {

@@ -8,7 +8,9 @@ use quoin_base::config::ArchiveUrl;
 use quoin_base::error_chain::error_chain;
 use quoin_offline::KeyFile;
 pub(crate) use quoin_offline::Told;
-use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
+use quoin_offline::archive::{
+    ArchiveError, Catalog, Fault, Reader, Role, Target, are_related, choose,
+};
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::failure;
@@ -94,8 +96,9 @@ impl Source {
             ..failure(&error)
         })?;
         // Revision 1 is that of an empty store.
-        let is_unrelated_claimant =
-            |it: &&Catalog| it.role > Role::Owner && it.parent.is_none() && it.end().revision > 1;
+        let is_unrelated_claimant = |it: &&Catalog| {
+            it.role > Role::Owner && it.end().revision > 1 && !are_related(it, &chosen, catalogs)
+        };
         if self.timeline.is_none() && chosen.role > Role::Owner {
             let id = chosen.timeline.id();
             crate::complain(&format!(
