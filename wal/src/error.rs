@@ -73,7 +73,7 @@ pub enum Error {
         /// The segment.
         path: PathBuf,
     },
-    /// A segment lost its name, or was overwritten, while the log was open.
+    /// A segment lost its name while the log was open.
     #[error(
         "{} was deleted, moved or replaced while the member ran; start the member again if its \
          volume was mounted late, put it back if it was moved, otherwise remove this member and \

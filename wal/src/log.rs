@@ -147,11 +147,12 @@ impl Log {
             tracing::warn!(%path, offset = torn.offset, "cut an unfinished write off the log");
         }
         let pool = BufferPool::new(config.group_bytes_max, Arc::clone(&metrics));
+        let oldest_sequence = recovered.segments.keys().next().copied().unwrap_or(0);
         let preallocator = Preallocator::new(
             storage,
             config.clone(),
             Arc::clone(&metrics),
-            recovered.next_sequence,
+            oldest_sequence..recovered.next_sequence,
             std::mem::take(&mut recovered.ready),
             std::mem::take(&mut recovered.spares),
             wake.is_some(),
@@ -283,7 +284,7 @@ impl Log {
     }
 
     /// Checks that every segment in use or prepared still has its name, header, length and last
-    /// frame. Blocks, but delays no write.
+    /// frame. Sets purged ones aside that were copied back. Blocks, but delays no write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.
@@ -317,10 +318,11 @@ impl Log {
             let is_in_use = || in_use().iter().any(|it| it.0 == sequence);
             let error = if file.is_displaced(&path) {
                 Error::Displaced { path }
-            } else if has_lost_header(&*file) || file.length().is_ok_and(|it| it < extent) {
+            } else if has_lost_header(&*file)
+                || file.length().is_ok_and(|it| it < extent)
+                || (witnesses.iter().flatten()).any(|it| it.is_missing_in(&*file))
+            {
                 Error::Emptied { path }
-            } else if (witnesses.iter().flatten()).any(|it| it.is_missing_in(&*file)) {
-                Error::Displaced { path }
             } else {
                 continue;
             };
@@ -328,6 +330,7 @@ impl Log {
                 return Err(self.shared.displaced.get_or_init(|| error).clone());
             }
         }
+        self.shared.preallocator.set_stale_aside();
         Ok(())
     }
 

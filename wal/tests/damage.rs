@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use proptest::prelude::{ProptestConfig, any, prop_assert, proptest};
 use quoin_wal::storage::{FaultyStorage, FileStorage};
-use quoin_wal::{Error, Log, Recovery};
+use quoin_wal::{Error, Log, Position, Recovery};
 
 use harness::{append, small_config};
 
@@ -290,6 +290,39 @@ fn an_open_log_notices_an_older_copy_of_its_segment_although_it_appends_to_that(
         log.check_files().unwrap();
         std::fs::write(&first, older).unwrap();
         (0..appended_count).for_each(|_| append(&log, 5..7, 1));
-        assert!(matches!(log.check_files(), Err(Error::Displaced { path }) if path == first));
+        assert!(matches!(log.check_files(), Err(Error::Emptied { path }) if path == first));
     }
+}
+
+#[test]
+fn an_open_log_sets_purged_segments_aside_that_were_copied_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || Log::open(Arc::new(FileStorage), small_config(directory.path()));
+    let (log, _) = open().unwrap();
+    let first = directory.path().join("0000000000000001.wal");
+    append(&log, 1..3, 1);
+    let older = std::fs::read(&first).unwrap();
+    // Segments are recycled in order, so the first is done with once the second is gone.
+    let second = first.with_file_name("0000000000000002.wal");
+    let mut next = 3;
+    while first.exists() || second.exists() {
+        assert!(next < 100_000, "the segments are never purged");
+        append(&log, next..next + 10, 1);
+        next += 10;
+        log.purge_to(Position {
+            index: next - 2,
+            term: 1,
+        });
+        log.check_files().unwrap();
+    }
+    std::fs::write(&first, &older).unwrap();
+    log.check_files().unwrap();
+    assert_eq!(std::fs::read(first.with_extension("stale")).unwrap(), older);
+    log.close().unwrap();
+    let (log, _) = open().unwrap();
+    assert_eq!(log.read(next - 1..next, usize::MAX).unwrap().len(), 1);
+    let stale = std::fs::read_dir(&directory).unwrap();
+    let stale =
+        stale.filter(|it| it.as_ref().unwrap().path().extension() == Some("stale".as_ref()));
+    assert_eq!(stale.count(), 1);
 }

@@ -80,12 +80,15 @@ fn damaged(path: &Path, reason: &impl ToString) -> IdentityError {
 }
 
 fn read_stored(path: &Path) -> Result<Option<Stored>, IdentityError> {
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(failed(path, source)),
-    };
-    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(path, &e))?;
+    match fs::read(path) {
+        Ok(text) => decode(path, &text).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(failed(path, source)),
+    }
+}
+
+fn decode(path: &Path, text: &[u8]) -> Result<Stored, IdentityError> {
+    let stored: Stored = serde_json::from_slice(text).map_err(|e| damaged(path, &e))?;
     if stored.format > HALTED_FORMAT {
         return Err(IdentityError::Newer {
             path: path.display().to_string(),
@@ -98,14 +101,22 @@ fn read_stored(path: &Path) -> Result<Option<Stored>, IdentityError> {
             &format!("format {} is not {FORMAT}", stored.format),
         ));
     }
-    Ok(Some(stored))
+    Ok(stored)
 }
 
 /// Reads the file at `path`; `None` if there is none.
 pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
-    let Some(stored) = read_stored(path)? else {
-        return Ok(None);
-    };
+    read_stored(path)?.map(|it| verify(path, it)).transpose()
+}
+
+/// Whether two contents of the file are sound and name the same member, halted or not.
+pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+    let path = Path::new(FILE_NAME);
+    let read = |text| decode(path, text).and_then(|it| verify(path, it)).ok();
+    read(one).is_some_and(|it| read(other) == Some(it))
+}
+
+fn verify(path: &Path, stored: Stored) -> Result<(Ids, Origin), IdentityError> {
     let id = |hex: &str| u64::from_str_radix(hex, 16).map_err(|e| damaged(path, &e));
     let ids = Ids {
         cluster_id: id(&stored.cluster_id)?,
@@ -125,7 +136,7 @@ pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
     {
         return Err(damaged(path, &"its checksum does not match"));
     }
-    Ok(Some((ids, origin)))
+    Ok((ids, origin))
 }
 
 /// Writes the file, whole or not at all.

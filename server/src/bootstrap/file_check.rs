@@ -18,17 +18,18 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// A file that only the next start reads.
 pub(super) struct KeptFile {
     path: PathBuf,
-    /// Nothing in this process rewrites it, so any other content is foreign, as an older copy is.
-    is_fixed: bool,
+    /// Whether this process may have changed one content into the other. Any other change is
+    /// foreign, as an older copy is.
+    is_own_change: fn(&[u8], &[u8]) -> bool,
     content: Vec<u8>,
     was_lost: bool,
 }
 
 impl KeptFile {
-    fn new(path: PathBuf, is_fixed: bool) -> Self {
+    fn new(path: PathBuf, is_own_change: fn(&[u8], &[u8]) -> bool) -> Self {
         Self {
             path,
-            is_fixed,
+            is_own_change,
             content: Vec::new(),
             was_lost: false,
         }
@@ -36,12 +37,12 @@ impl KeptFile {
 
     fn keep(&mut self) {
         let is_lost = match fs::read(&self.path) {
-            Ok(cut) if cut.len() < self.content.len() && self.content.starts_with(&cut) => true,
-            Ok(found) if self.is_fixed && !self.content.is_empty() => found != self.content,
-            Ok(content) => {
-                self.content = content;
+            Ok(found) if found == self.content => false,
+            Ok(found) if self.content.is_empty() || (self.is_own_change)(&self.content, &found) => {
+                self.content = found;
                 false
             }
+            Ok(_foreign) => true,
             Err(error) => error.kind() == ErrorKind::NotFound,
         };
         // By the second look, the other checks have noticed if the whole directory is going.
@@ -58,8 +59,9 @@ impl KeptFile {
 
 /// The files without which the next start would be refused.
 pub(super) fn kept_files(member: &Path, log: &Path) -> [KeptFile; 3] {
-    let [last, starts] = pairing::records(member, log).map(|path| KeptFile::new(path, true));
-    let identity = KeptFile::new(member.join(identity::FILE_NAME), false);
+    let [last, starts] =
+        pairing::records(member, log).map(|path| KeptFile::new(path, |_, _| false));
+    let identity = KeptFile::new(member.join(identity::FILE_NAME), identity::is_same);
     [last, starts, identity]
 }
 

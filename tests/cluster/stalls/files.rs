@@ -138,10 +138,12 @@ async fn a_lost_file_that_the_next_start_needs_is_written_again() {
     let paths = ["identity.json", "START", "wal/STARTS"].map(|it| directory.join(it));
     let contents = || paths.each_ref().map(|path| fs::read(path).ok());
     let whole = contents();
-    let harms: [fn(&PathBuf); 3] = [
+    let harms: [fn(&PathBuf); 5] = [
         |path| fs::remove_file(path).unwrap(),
         |path| fs::write(path, "").unwrap(),
         |path| fs::write(path, &fs::read(path).unwrap()[..9]).unwrap(),
+        |path| fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap(),
+        |path| fs::write(path, r#"{"format":1,"cluster_id":"a","member_id":"b"}"#).unwrap(),
     ];
     for harm in harms {
         paths.iter().for_each(harm);

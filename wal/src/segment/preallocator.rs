@@ -13,6 +13,7 @@
 //! rename synced before the next and before the file is written again.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -41,6 +42,8 @@ pub(crate) struct Preallocator {
 struct Plan {
     /// Sequence of the next segment to prepare.
     next_sequence: u64,
+    /// Every segment before this one was purged, and has lost its name.
+    oldest_sequence: u64,
     /// Prepared and not yet taken, in order.
     ready: VecDeque<Arc<Segment>>,
     /// The writer will soon need one.
@@ -87,18 +90,19 @@ enum Work {
 }
 
 impl Preallocator {
-    /// `ready` are empty segments found at open; `spares` spare files.
+    /// `sequences` are the segments found at open, `ready` the empty ones; `spares` spare files.
     pub(crate) fn new(
         storage: Arc<dyn Storage>,
         config: Config,
         metrics: Arc<Metrics>,
-        next_sequence: u64,
+        sequences: Range<u64>,
         ready: VecDeque<Arc<Segment>>,
         spares: Vec<u64>,
         is_pumped: bool,
     ) -> Self {
         let plan = Plan {
-            next_sequence,
+            next_sequence: sequences.end,
+            oldest_sequence: sequences.start,
             ready,
             wanted: false,
             length: config.next_segment_bytes(0),
@@ -135,6 +139,24 @@ impl Preallocator {
     /// Passes each prepared segment that the writer has not taken to `describe`.
     pub(crate) fn ready<T>(&self, describe: impl Fn(&Arc<Segment>) -> T) -> Vec<T> {
         self.plan.lock().ready.iter().map(describe).collect()
+    }
+
+    /// Renames the purged segments that another program has copied back, because the next open
+    /// would take them for the beginning of a damaged log. The next call repeats what fails. Blocks.
+    pub(crate) fn set_stale_aside(&self) {
+        // Before the listing, which may still show a segment that is being recycled.
+        let oldest = self.plan.lock().oldest_sequence;
+        let directory = &self.config.directory;
+        for name in self.storage.list(directory).unwrap_or_default() {
+            if matches!(Name::parse(&name), Some(Name::Segment(sequence)) if sequence < oldest) {
+                let from = directory.join(name);
+                let to = from.with_extension("stale");
+                if self.storage.rename(&from, &to).is_ok() {
+                    let path = to.display();
+                    tracing::warn!(%path, "a purged segment was copied back, and is set aside");
+                }
+            }
+        }
     }
 
     /// The next segment if it is ready.
@@ -330,7 +352,9 @@ impl Preallocator {
                 Name::Segment(sequence),
                 Name::Spare(sequence),
             )?;
-            self.plan.lock().spares.push((sequence, extent));
+            let mut plan = self.plan.lock();
+            plan.spares.push((sequence, extent));
+            plan.oldest_sequence = sequence + 1;
             return Ok(());
         }
         failpoint!("wal-recycle-before-remove", |text| Err(Error::failpoint(
@@ -340,6 +364,7 @@ impl Preallocator {
             .remove(&path)
             .map_err(|source| Error::io("remove", &path, source))?;
         sync_directory(&*self.storage, &self.config)?;
+        self.plan.lock().oldest_sequence = sequence + 1;
         add(&self.metrics.segments_removed, 1);
         Ok(())
     }
