@@ -142,7 +142,7 @@ impl Preallocator {
     }
 
     /// Renames the purged segments that another program has copied back, because the next open
-    /// would take them for the beginning of a damaged log. The next call repeats what fails. Blocks.
+    /// would take them for the beginning of a damaged log. The next call retries. Blocks.
     pub(crate) fn set_stale_aside(&self) {
         // Before the listing, which may still show a segment that is being recycled.
         let oldest = self.plan.lock().oldest_sequence;
