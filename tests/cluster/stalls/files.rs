@@ -125,7 +125,6 @@ async fn an_emptied_backend_is_reported_before_the_next_scrub_is_due() {
     let cases = [
         ("redb", "/state.redb"),
         ("redb", "/blocks"),
-        ("redb", "/CURRENT"),
         ("sled", "/slabs/"),
     ];
     join_all(cases.map(run)).await;
@@ -151,6 +150,12 @@ async fn a_lost_file_that_the_next_start_needs_is_written_again() {
             .await
             .unwrap();
     }
+    let current = directory.join("backend/CURRENT");
+    let text = fs::read(&current).unwrap();
+    fs::write(&current, "").unwrap();
+    wait::until_true("CURRENT", DEADLINE, || fs::read(&current).unwrap() == text)
+        .await
+        .unwrap();
     // The list as it was before this start.
     let starts = fs::read_to_string(&paths[2]).unwrap();
     fs::write(&paths[2], starts.split_once('\n').unwrap().1).unwrap();

@@ -307,14 +307,18 @@ impl Checkpointer {
         // state already. What it does not name goes at the next start.
         cold.set_obsolete(false);
         if !self.shared.opener.is_volatile() {
-            let current = Current {
-                engine: self.shared.opener.name().to_owned(),
-                generation: cold.generation,
-            };
-            self.shared.state.write_current(&current)?;
+            self.shared.state.write_current(&self.current(cold))?;
         }
         self.is_current = true;
         Ok(())
+    }
+
+    /// What `CURRENT` says when it names `cold`.
+    pub(super) fn current(&self, cold: &ColdStore) -> Current {
+        Current {
+            engine: self.shared.opener.name().to_owned(),
+            generation: cold.generation,
+        }
     }
 
     fn publish(

@@ -7,7 +7,8 @@
 //! below it where possible (`Engine::drop_caches`, `OpenEngine::open_uncached`).
 //!
 //! The first damage is recorded in the cold store, as by a failed read, and ends
-//! the scrub until a repair or a defragmentation has removed it. Nothing is repaired here.
+//! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
+//! whose content is known, is repaired here.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -219,10 +220,6 @@ impl Checkpointer {
 
     /// Checks that a start would arrive at the last commit.
     fn check_meta(&self, reader: &ColdStore) -> Result<u64, Error> {
-        let current = self.shared.state.read_current()?;
-        if current.is_none_or(|current| current.generation != reader.generation) {
-            return Err(corrupt_meta(reader, "CURRENT does not name this state"));
-        }
         let (meta, bytes) = read_meta(reader)?;
         if meta.position != *self.shared.durable.lock() {
             return Err(corrupt_meta(reader, "it is not of the last checkpoint"));
@@ -234,7 +231,25 @@ impl Checkpointer {
             };
             expected.check(reader, &bytes)?;
         }
+        self.check_current(reader)?;
         Ok(bytes.len() as u64)
+    }
+
+    /// Writes a damaged `CURRENT` again, without which no start could use the sound state. One
+    /// that names another state may have come with that state, so it stays.
+    fn check_current(&self, reader: &ColdStore) -> Result<(), Error> {
+        let own = self.current(reader);
+        match self.shared.state.read_current() {
+            Ok(found) if found.as_ref() == Some(&own) => Ok(()),
+            Ok(_) => Err(corrupt_meta(reader, "CURRENT does not name this state")),
+            Err(damage @ Error::Corrupt { .. }) => {
+                let error = error_chain(&damage);
+                self.shared.state.write_current(&own).or(Err(damage))?;
+                tracing::warn!(error, "a file was damaged, and is written again");
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
