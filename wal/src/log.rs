@@ -284,7 +284,7 @@ impl Log {
     }
 
     /// Checks that every segment in use or prepared still has its name, header, length and last
-    /// frame. Sets purged ones aside that were copied back. Blocks, but delays no write.
+    /// frame. Sets others aside that were copied in. Blocks, but delays no write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.

@@ -166,7 +166,7 @@ impl Files {
         let (whole, _) = self.segments.split_at(last + 1);
         let next = whole.last().map_or(0, |last| last + 1);
         let missing = directory.join(Name::Segment(next).to_file_name());
-        let what = "segment is missing (if those before it are of an older copy, move them away)";
+        let what = "segment is missing, or those of a copy were put beside the log's own";
         let error = Error::corruption(&missing, 0, what);
         (whole, Some(error))
     }

@@ -295,7 +295,7 @@ fn an_open_log_notices_an_older_copy_of_its_segment_although_it_appends_to_that(
 }
 
 #[test]
-fn an_open_log_sets_purged_segments_aside_that_were_copied_back() {
+fn an_open_log_sets_segments_aside_that_were_copied_in() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Log::open(Arc::new(FileStorage), small_config(directory.path()));
     let (log, _) = open().unwrap();
@@ -318,11 +318,36 @@ fn an_open_log_sets_purged_segments_aside_that_were_copied_back() {
     std::fs::write(&first, &older).unwrap();
     log.check_files().unwrap();
     assert_eq!(std::fs::read(first.with_extension("stale")).unwrap(), older);
+    // A log that was begun anew has lower numbers than its earlier copies.
+    std::fs::write(first.with_file_name("00000000000fffff.wal"), &older).unwrap();
+    log.check_files().unwrap();
     log.close().unwrap();
     let (log, _) = open().unwrap();
     assert_eq!(log.read(next - 1..next, usize::MAX).unwrap().len(), 1);
     let stale = std::fs::read_dir(&directory).unwrap();
     let stale =
         stale.filter(|it| it.as_ref().unwrap().path().extension() == Some("stale".as_ref()));
-    assert_eq!(stale.count(), 1);
+    assert_eq!(stale.count(), 2);
+}
+
+#[test]
+fn a_spare_that_was_deleted_is_replaced_by_a_new_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let (log, _) = Log::open(Arc::new(FileStorage), small_config(directory.path())).unwrap();
+    let (mut next, mut deleted_count) = (1, 0);
+    while deleted_count < 10 {
+        assert!(next < 300_000, "the segments are never recycled");
+        append(&log, next..next + 100, 1);
+        next += 100;
+        log.purge_to(Position {
+            index: next - 20,
+            term: 1,
+        });
+        for path in std::fs::read_dir(&directory).unwrap() {
+            let path = path.unwrap().path();
+            let is_spare = path.extension() == Some("spare".as_ref());
+            deleted_count += usize::from(is_spare && std::fs::remove_file(path).is_ok());
+        }
+    }
+    log.close().unwrap();
 }

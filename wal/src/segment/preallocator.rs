@@ -13,6 +13,7 @@
 //! rename synced before the next and before the file is written again.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -141,20 +142,28 @@ impl Preallocator {
         self.plan.lock().ready.iter().map(describe).collect()
     }
 
-    /// Renames the purged segments that another program has copied back, because the next open
-    /// would take them for the beginning of a damaged log. The next call retries. Blocks.
+    /// Renames the segments that another program has copied in, because the next open would take
+    /// them for a part of a damaged log. The next call retries. Blocks.
     pub(crate) fn set_stale_aside(&self) {
         // Before the listing, which may still show a segment that is being recycled.
         let oldest = self.plan.lock().oldest_sequence;
         let directory = &self.config.directory;
         for name in self.storage.list(directory).unwrap_or_default() {
-            if matches!(Name::parse(&name), Some(Name::Segment(sequence)) if sequence < oldest) {
-                let from = directory.join(name);
-                let to = from.with_extension("stale");
-                if self.storage.rename(&from, &to).is_ok() {
-                    let path = to.display();
-                    tracing::warn!(%path, "a purged segment was copied back, and is set aside");
-                }
+            let Some(Name::Segment(sequence)) = Name::parse(&name) else {
+                continue;
+            };
+            // Held over the rename, so that the thread cannot give this name to its own segment.
+            let plan = self.plan.lock();
+            if (oldest..plan.next_sequence + u64::from(plan.wanted)).contains(&sequence) {
+                continue;
+            }
+            let from = directory.join(name);
+            let to = from.with_extension("stale");
+            let renamed = self.storage.rename(&from, &to);
+            drop(plan);
+            if renamed.is_ok() {
+                let path = to.display();
+                tracing::warn!(%path, "a segment of another copy of the log is set aside");
             }
         }
     }
@@ -262,8 +271,14 @@ impl Preallocator {
     }
 
     fn prepare(&self, sequence: u64, spare: Option<u64>) -> Result<(), Error> {
-        let segment = match spare {
-            Some(number) => self.prepare_from_spare(sequence, number)?,
+        // An operator may have deleted the spare, which held nothing of the log.
+        let is_gone = |reused: &Result<Segment, Error>| match reused {
+            Err(Error::Io { source, .. }) => source.kind() == ErrorKind::NotFound,
+            _ => false,
+        };
+        let reused = spare.map(|number| self.prepare_from_spare(sequence, number));
+        let segment = match reused.filter(|it| !is_gone(it)) {
+            Some(reused) => reused?,
             None => {
                 let length = self.plan.lock().length;
                 add(&self.metrics.segments_created, 1);
