@@ -7,7 +7,7 @@ use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
 use super::{clock::marked_time, descent::last_time};
 use crate::client_tls::{command, finish};
-use crate::support::{get, revision};
+use crate::support::{get, put, revision};
 
 const REFUSAL: &str = "nothing shows that it descends";
 
@@ -153,6 +153,57 @@ async fn a_repeated_refill_of_an_empty_cluster_does_not_take_its_own_timeline() 
     let named = revert("b", &format!("latest {owner}"));
     site.run_at(&empty.url(0), &named, 0);
     assert_eq!(get(&empty, 0, "b").await.as_deref(), Some("1"));
+}
+
+#[tokio::test]
+async fn a_refill_from_an_archive_that_was_copied_back_late_asks_for_the_timeline() {
+    let mut old = Site::start(Options::new(1)).await;
+    old.write(&["put a 1", "put b 1"]).await;
+    old.cluster.terminate(0).await.unwrap();
+    let new = Site::start(Options::new(1)).await;
+    new.write(&["put a 1"]).await;
+    let mut folder = old.head();
+    folder.pop();
+    let mut copy = std::process::Command::new("cp");
+    copy.arg("-a").args([folder, new.path("archive")]);
+    assert!(copy.status().unwrap().success());
+    new.wait_roles(&["rival", "rival"]).await;
+    let line = "revert b --archive=archive --yes --to=latest";
+    new.says(line, 1, "could be of either");
+}
+
+/// The first cluster outlives the second, which was restored from it. The third is the second's.
+#[tokio::test]
+async fn a_grandparent_does_not_answer_for_a_time_at_which_the_parent_served() {
+    for has_archive in [true, false] {
+        let mut site = Site::start(Options::new(1)).await;
+        site.write(&["put who common"]).await;
+        let mut parent = match has_archive {
+            true => site.prepare_other(&[]),
+            false => Cluster::prepare(Options::new(1)).unwrap(),
+        };
+        let member = parent.founding_flags(0).unwrap().join(" ");
+        site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+        parent.start_all().unwrap();
+        parent.wait_ready().await.unwrap();
+        site.write(&["put who grandparent"]).await;
+        let revision = put(&parent, 0, "who", "parent").await;
+        if has_archive {
+            wait_gauge(&parent, "revision", |it| it >= revision).await;
+        }
+        let time = marked_time(&parent).await;
+        put(&parent, 0, "who", "later").await;
+        site.run_at(&parent.url(0), "snapshot save parent.db", 0);
+        parent.kill_all().unwrap();
+        site.write(&["put who last"]).await;
+        if has_archive {
+            site.wait_roles(&["owner", "copy"]).await;
+        }
+        site.restore_from("parent.db", BUMP).await;
+        let line = format!("revert who --archive=archive --yes --to={time}");
+        let (_, errors) = site.run(&line, 1);
+        assert!(errors.contains("--timeline"), "{errors}");
+    }
 }
 
 #[tokio::test]

@@ -406,6 +406,11 @@ impl Catalog {
         })
     }
 
+    /// Whether its child in the past that is read may have run while this one was at `revision`.
+    pub fn may_overlap_child(&self, revision: i64) -> bool {
+        self.inherited.is_some_and(|end| revision >= end.revision)
+    }
+
     fn awaits_first_base(&self) -> bool {
         self.bases.is_empty() && self.head.as_ref().is_some_and(|head| head.end.is_none())
     }

@@ -79,10 +79,19 @@ impl Descent<'_> {
                 sources.iter().any(|it| it.doubts(wanted))
             }
             // Its own archive also has the writes that its restore has discarded.
-            (Place::Writes(_), _) => {
+            (Place::Writes(own), _) => {
                 // No object dates the writes of a copy that had no archive.
                 let is_indirect = sources.first().is_some_and(Inheritance::is_nameless);
-                (sources.iter()).any(|it| it.refutes(wanted) || is_indirect && is_undated(it))
+                let own = self.catalogs.iter().find(|it| it.id() == own);
+                let parent = own.and_then(|it| it.parent.as_ref());
+                let is_parent = parent.is_some_and(|it| it.timeline == catalog.id());
+                // The cluster in between may have served by then, before it used the archive.
+                let is_bypassed = wanted.is_by_time
+                    && catalog.may_overlap_child(wanted.revision)
+                    && (is_indirect || !is_parent);
+                is_bypassed
+                    || (sources.iter())
+                        .any(|it| it.refutes(wanted) || is_indirect && is_undated(it))
             }
             // A restore drops all marks, so a copy with one ran beside its original by then.
             (Place::Descends, _) => {

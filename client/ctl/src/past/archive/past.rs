@@ -321,20 +321,19 @@ impl ArchivedPast {
         {
             return Ok(current);
         }
-        // The revisions that the cluster has not uploaded yet belong to its timeline too.
         let mut all = self.catalogs.clone();
-        let current = all.iter_mut().find(|it| self.is_current(it));
-        if let Some(Catalog {
-            head: Some(head),
-            role,
-            ..
-        }) = current
-        {
-            // The cluster's own past counts, also if that cluster is a copy.
-            if *role == Role::Copy {
-                *role = Role::Successor;
+        let has_ancestors = !matches!(self.place, Place::Unknown | Place::Elsewhere);
+        for catalog in &mut all {
+            let is_current = self.is_current(catalog);
+            // The cluster's past counts, also where it was a copy's. No ancestor has the latest.
+            let is_past = has_ancestors && !catalog.is_disputed && target != Target::Latest;
+            if catalog.role == Role::Copy && (is_past || is_current && catalog.head.is_some()) {
+                catalog.role = Role::Successor;
             }
-            head.end = Some(Position::of_revision(self.cluster.revision));
+            // The revisions that the cluster has not uploaded yet belong to its timeline too.
+            if is_current && let Some(head) = &mut catalog.head {
+                head.end = Some(Position::of_revision(self.cluster.revision));
+            }
         }
         let chosen =
             choose(all.clone(), self.source.timeline.as_deref(), target).or_else(|error| {
@@ -370,8 +369,13 @@ impl ArchivedPast {
     fn check_refill(&self, chosen: &Catalog, target: Target) -> Result<(), Failure> {
         let is_unnamed_own = self.is_current(chosen) && self.source.timeline.is_none();
         let has_owned = matches!(chosen.role, Role::Former(_));
+        // The old archive may have been copied back after this cluster had claimed the empty place.
+        let claims = |it: &Catalog| match chosen.is_contested {
+            true => it.role == Role::Rival,
+            false => it.role == Role::Owner,
+        };
         let owner = (self.catalogs.iter())
-            .find(|it| it.role == Role::Owner && !are_related(it, chosen, &self.catalogs));
+            .find(|it| claims(it) && !are_related(it, chosen, &self.catalogs));
         let Some(owner) = owner.filter(|_| is_unnamed_own && !has_owned) else {
             return Ok(());
         };
@@ -384,12 +388,18 @@ impl ArchivedPast {
         if !is_ambiguous {
             return Ok(());
         }
-        let text = "this cluster does not descend from the archive's owner, and that point could \
-                    be of either";
+        let holders = self.catalogs.iter().filter(|it| {
+            matches!(target, Target::Revision(revision) if it.reaches(revision))
+                && (it.id() == owner.id() || matches!(it.role, Role::Former(_)))
+                && are_related(it, owner, &self.catalogs)
+        });
+        let other = holders.max_by_key(|it| it.role).unwrap_or(owner);
+        let text = "this cluster does not descend from the one that claims the archive, and that \
+                    point could be of either";
         let mut failure = Failure::new(STATUS_ERROR, text);
         failure.diagnosis = format!(
-            "Next: add --timeline={} for the owner's state, or --timeline={} for this cluster's",
-            owner.id(),
+            "Next: add --timeline={} for that one's state, or --timeline={} for this cluster's",
+            other.id(),
             chosen.id()
         );
         Err(failure)
