@@ -15,6 +15,7 @@ mod backend_upkeep;
 mod budget_metrics;
 mod core;
 mod data;
+mod data_access;
 mod discovery;
 mod encryption;
 mod enrolment;

@@ -18,15 +18,19 @@ use quoin_base::{blocking, error_chain::error_chain, telemetry::metrics::SourceK
 use quoin_raft::Member;
 use quoin_state::auth::AuthStore;
 
-use super::root_user;
+use super::{data_access, root_user};
 use crate::service::Context;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// With the interval, this stays within the 30 s after which an operator may trust the status.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+const UNUSABLE: &str = "a file for the next start is unusable; fix it before a restart";
 
 /// Starts a check for each flag that names such files.
 pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
+    let (member, log) = (config.member_directory(), config.wal_directory.clone());
+    let check = move || data_access::check(&member, &log);
+    repeat(context, "data-dir", UNUSABLE, check);
     let (own, file) = (Arc::clone(config), &config.extended().root_password_file);
     let load = move || root_user::password(&own).map(drop);
     spawn(
@@ -135,8 +139,7 @@ fn spawn<E: std::error::Error + Send + 'static>(
     if files.iter().all(Option::is_none) || files.iter().flatten().any(is_pipe) {
         return;
     }
-    let warning = "a file for the next start is unusable; fix it before a restart";
-    repeat(context, flag, warning, load);
+    repeat(context, flag, UNUSABLE, load);
 }
 
 fn repeat<E: std::error::Error + Send + 'static>(

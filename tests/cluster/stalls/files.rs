@@ -168,6 +168,22 @@ async fn a_lost_file_that_the_next_start_needs_is_written_again() {
 }
 
 #[tokio::test]
+async fn a_file_that_the_next_start_could_not_read_is_reported() {
+    let cluster = member("redb").await;
+    let member = cluster.member(0).unwrap();
+    // Unlike a mode, this stops root too.
+    fs::create_dir(member.data.join("member/keyring")).unwrap();
+    let reported = wait::until("the report", DEADLINE, async || {
+        let name = "quoin_start_file_failing";
+        let value = quoin_tests::http::metric(member.client_port, name).await;
+        matches!(value, Ok(1.0))
+            .then_some(())
+            .ok_or(format!("{value:?}"))
+    });
+    reported.await.unwrap();
+}
+
+#[tokio::test]
 async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_write() {
     let mut cluster = member("redb").await;
     let data = cluster.member(0).unwrap().data.clone();

@@ -316,7 +316,7 @@ impl Findings {
             self.add(
                 "start-file",
                 problem,
-                "put back the file that its log names",
+                "put back the file that its log names, or correct its owner and mode",
             );
         }
     }

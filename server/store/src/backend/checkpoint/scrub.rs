@@ -10,7 +10,7 @@
 //! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
 //! whose content is known, is repaired here.
 
-use std::io::ErrorKind;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
+use rustix::io::Errno;
 
 use super::checkpointer::Checkpointer;
 use super::inventory::Inventory;
@@ -136,10 +137,7 @@ impl Checkpointer {
                 self.scrub.due = Some(Instant::now() + at_rate.max(began.elapsed() * IDLE_PARTS));
                 self.scrub.pass = Some(pass);
             }
-            // A file could not be opened, for example for want of descriptors.
-            Err(ref error @ Error::Io { ref source, .. })
-                if source.kind() != ErrorKind::NotFound =>
-            {
+            Err(ref error @ Error::Io { ref source, .. }) if !is_lost(source) => {
                 tracing::warn!(error = error_chain(error), "scrub postponed");
                 self.scrub.rest(RETRY_PAUSE);
                 self.scrub.pass = Some(pass);
@@ -242,7 +240,7 @@ impl Checkpointer {
         match self.shared.state.read_current() {
             Ok(found) if found.as_ref() == Some(&own) => Ok(()),
             Ok(_) => Err(corrupt_meta(reader, "CURRENT does not name this state")),
-            Err(damage @ Error::Corrupt { .. }) => {
+            Err(damage @ (Error::Corrupt { .. } | Error::UnsupportedFormat { .. })) => {
                 let error = error_chain(&damage);
                 self.shared.state.write_current(&own).or(Err(damage))?;
                 tracing::warn!(error, "a file was damaged, and is written again");
@@ -251,6 +249,13 @@ impl Checkpointer {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Whether a file is gone or the disk cannot read it. Other failures, such as a want of descriptors
+/// or of permission, say nothing of the data.
+fn is_lost(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
 }
 
 /// Longest wait for the first pass, and for a state that can be scrubbed.
