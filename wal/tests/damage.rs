@@ -351,3 +351,32 @@ fn a_spare_that_was_deleted_is_replaced_by_a_new_file() {
     }
     log.close().unwrap();
 }
+
+#[test]
+fn a_spare_of_another_log_does_not_become_the_segment_of_its_number() {
+    let [other, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let open = |it: &tempfile::TempDir| Log::open(Arc::new(FileStorage), small_config(it.path()));
+    let (log, _) = open(&other).unwrap();
+    let mut next = 1;
+    while !other.path().join("0000000000000005.wal").exists() {
+        append(&log, next..next + 10, 1);
+        next += 10;
+    }
+    log.close().unwrap();
+    open(&own).unwrap().0.close().unwrap();
+    let spare = |number: u64| own.path().join(format!("{number:016x}.spare"));
+    // The one that the log prepares next.
+    let number = (2..4).find(|it| !spare(*it).with_extension("wal").exists());
+    let number = number.unwrap();
+    let segment = other.path().join(format!("{number:016x}.wal"));
+    std::fs::copy(segment, spare(number)).unwrap();
+    let (log, _) = open(&own).unwrap();
+    let mut next = 1;
+    while !spare(number).with_extension("wal").exists() {
+        append(&log, next..next + 1, 2);
+        next += 1;
+    }
+    log.close().unwrap();
+    let (_, recovery) = open(&own).unwrap();
+    assert_eq!(recovery.last.map_or(0, |it| it.index), next - 1);
+}

@@ -109,8 +109,10 @@ impl Preallocator {
             length: config.next_segment_bytes(0),
             is_sparse: false,
             urgent: false,
+            // A later number is from another log, whose frames would verify in that segment.
             spares: spares
                 .iter()
+                .filter(|number| **number < sequences.end)
                 .map(|it| (*it, config.segment_bytes))
                 .collect(),
             retired: VecDeque::new(),
