@@ -172,6 +172,23 @@ async fn a_refill_from_an_archive_that_was_copied_back_late_asks_for_the_timelin
     new.says(line, 1, "could be of either");
 }
 
+#[tokio::test]
+async fn an_idle_source_does_not_answer_for_a_time_at_which_its_copy_had_written() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put who common"]).await;
+    let mut copy = Cluster::prepare(Options::new(1)).unwrap();
+    let member = copy.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore archive {member}"), 0);
+    copy.start_all().unwrap();
+    copy.wait_ready().await.unwrap();
+    put(&copy, 0, "who", "copy").await;
+    let time = marked_time(&copy).await;
+    site.write(&["put who source", "put who last"]).await;
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    let (_, errors) = site.run_at(&copy.url(0), &line, 1);
+    assert!(errors.contains(REFUSAL), "{errors}");
+}
+
 /// The first cluster outlives the second, which was restored from it. The third is the second's.
 #[tokio::test]
 async fn a_grandparent_does_not_answer_for_a_time_at_which_the_parent_served() {

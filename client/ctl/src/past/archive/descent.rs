@@ -46,8 +46,14 @@ impl Descent<'_> {
         {
             return Ok(());
         }
-        if (followed.iter()).any(|it| it.has_copied(wanted, self.catalogs))
-            || relation_of(self.client, catalog, Some(point.position)).await? == Relation::Ancestor
+        // The source may have idled at a common state, while this cluster went on from there.
+        let has_passed = wanted.is_by_time
+            && !matches!(self.place, Place::Writes(_))
+            && revision_in_cluster(self.client, target).await? > Some(wanted.revision);
+        if !has_passed
+            && ((followed.iter()).any(|it| it.has_copied(wanted, self.catalogs))
+                || relation_of(self.client, catalog, Some(point.position)).await?
+                    == Relation::Ancestor)
         {
             return Ok(());
         }
@@ -55,7 +61,8 @@ impl Descent<'_> {
                     that state of the archive";
         let mut failure = Failure::new(STATUS_ERROR, text);
         failure.diagnosis = format!(
-            "Next: check the URL in --archive. If that state is the one you mean, add --timeline={}",
+            "Next: check the URL in --archive, or leave it out for this cluster's own history. If \
+             that state is the one you mean, add --timeline={}",
             catalog.id()
         );
         Err(failure)
@@ -74,6 +81,10 @@ impl Descent<'_> {
         let is_undated = |it: &Inheritance| wanted.is_by_time && it.ends_at(wanted);
         // Revision 1 is that of an empty store.
         let has_data = self.revision > 1;
+        let asked = match target {
+            Target::Time(asked) => asked,
+            _ => time,
+        };
         Ok(match (self.place, target) {
             (Place::Writes(_), Target::Revision(it)) if catalog.may_share_number(it) => {
                 sources.iter().any(|it| it.doubts(wanted))
@@ -98,7 +109,7 @@ impl Descent<'_> {
                 // A second restore has dropped the marks of the first copy.
                 sources.iter().any(|it| it.doubts(wanted))
                     || sources.iter().skip(1).any(is_undated)
-                    || marked(time).await?.is_some()
+                    || marked(asked.max(time)).await?.is_some()
             }
             (Place::Forked(id), _) => id == catalog.id(),
             (Place::Elsewhere, _) => has_data,
@@ -109,10 +120,6 @@ impl Descent<'_> {
             // The cluster has a revision of that number itself.
             (Place::Unknown, Target::Revision(it)) if has_data && it <= self.revision => true,
             (Place::Unknown, _) => {
-                let asked = match target {
-                    Target::Time(asked) => asked,
-                    _ => time,
-                };
                 // A predecessor's last upload precedes this cluster's first write.
                 let last = catalog.dated().map(|it| it.time).fold(asked, i64::max);
                 marked(last).await? > Some(1)

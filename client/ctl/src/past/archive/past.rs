@@ -374,8 +374,9 @@ impl ArchivedPast {
             true => it.role == Role::Rival,
             false => it.role == Role::Owner,
         };
-        let owner = (self.catalogs.iter())
-            .find(|it| claims(it) && !are_related(it, chosen, &self.catalogs));
+        let is_stranger = |it: &&Catalog| claims(it) && !are_related(it, chosen, &self.catalogs);
+        let claimants = Vec::from_iter(self.catalogs.iter().filter(is_stranger));
+        let owner = claimants.iter().max_by_key(|it| it.end().revision);
         let Some(owner) = owner.filter(|_| is_unnamed_own && !has_owned) else {
             return Ok(());
         };
@@ -397,11 +398,15 @@ impl ArchivedPast {
         let text = "this cluster does not descend from the one that claims the archive, and that \
                     point could be of either";
         let mut failure = Failure::new(STATUS_ERROR, text);
-        failure.diagnosis = format!(
-            "Next: add --timeline={} for that one's state, or --timeline={} for this cluster's",
-            other.id(),
-            chosen.id()
-        );
+        let theirs = match claimants.len() {
+            1 => format!("--timeline={} for that one's state", other.id()),
+            _ => format!(
+                "a --timeline from `quoinctl archive list {}`",
+                self.source.word()
+            ),
+        };
+        let own = chosen.id();
+        failure.diagnosis = format!("Next: add {theirs}, or --timeline={own} for this cluster's");
         Err(failure)
     }
 
