@@ -22,11 +22,17 @@ pub(super) fn check(member: &Path, log: &Path) -> io::Result<()> {
             _ => {}
         }
     }
+    if let Some(data) = member.parent()
+        && let Err(error) = fs::read_dir(data)
+        && !is_absent(&error)
+    {
+        return Err(at(data, error));
+    }
     for path in written(member, log) {
         let mut access = Access::READ_OK | Access::WRITE_OK;
         access.set(Access::EXEC_OK, path.is_dir());
         // An old seccomp profile answers this call with EPERM, which says nothing of the file.
-        if let Err(error @ (Errno::ACCESS | Errno::ROFS)) =
+        if let Err(error @ (Errno::ACCESS | Errno::ROFS | Errno::IO)) =
             accessat(CWD, &path, access, AtFlags::EACCESS)
         {
             return Err(at(&path, error.into()));
@@ -39,15 +45,11 @@ pub(super) fn check(member: &Path, log: &Path) -> io::Result<()> {
 /// `lost+found` or an operator's files.
 fn written(member: &Path, log: &Path) -> Vec<PathBuf> {
     let backend = member.join("backend");
-    let is_state = |path: &PathBuf| {
-        (path.file_name()).is_some_and(|name| name.as_encoded_bytes().starts_with(b"state-"))
-    };
+    let is_state = |path: &PathBuf| is_numbered(path, "state-", "");
+    let is_segment = |it: &PathBuf| is_numbered(it, "", ".wal") || is_numbered(it, "", ".spare");
     let mut pending = Vec::from_iter(entries(&backend).filter(is_state));
-    let mut paths = vec![member.to_owned(), log.to_owned(), backend];
-    let is_segment = |it: &PathBuf| {
-        it.extension()
-            .is_some_and(|it| it == "wal" || it == "spare")
-    };
+    let mut paths = vec![log.join("LOCK"), backend.join("CURRENT")];
+    paths.extend([member.to_owned(), log.to_owned(), backend]);
     paths.extend(entries(log).filter(is_segment));
     while let Some(path) = pending.pop() {
         if path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
@@ -56,6 +58,12 @@ fn written(member: &Path, log: &Path) -> Vec<PathBuf> {
         paths.push(path);
     }
     paths
+}
+
+fn is_numbered(path: &Path, prefix: &str, suffix: &str) -> bool {
+    let name = path.file_name().and_then(|it| it.to_str());
+    let number = name.and_then(|it| it.strip_prefix(prefix)?.strip_suffix(suffix));
+    number.is_some_and(|it| u64::from_str_radix(it, 16).is_ok())
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -69,8 +77,19 @@ mod tests {
 
     use super::*;
 
-    const OWN: [&str; 3] = ["wal/1.wal", "wal/2.spare", "backend/state-1/slabs/64"];
-    const FOREIGN: [&str; 3] = ["wal/0.stale", "wal/lost+found/9", "backend/lost+found/9"];
+    const OWN: [&str; 5] = [
+        "wal/1.wal",
+        "wal/2.spare",
+        "wal/LOCK",
+        "backend/CURRENT",
+        "backend/state-1/slabs/64",
+    ];
+    const FOREIGN: [&str; 4] = [
+        "wal/0.stale",
+        "wal/copy.wal",
+        "wal/lost+found/9",
+        "backend/state-1.bak/blocks",
+    ];
 
     fn member() -> tempfile::TempDir {
         let member = tempfile::tempdir().unwrap();

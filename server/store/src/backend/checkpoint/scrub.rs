@@ -10,7 +10,7 @@
 //! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
 //! whose content is known, is repaired here.
 
-use std::io;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
-use rustix::io::Errno;
 
 use super::checkpointer::Checkpointer;
 use super::inventory::Inventory;
@@ -137,7 +136,10 @@ impl Checkpointer {
                 self.scrub.due = Some(Instant::now() + at_rate.max(began.elapsed() * IDLE_PARTS));
                 self.scrub.pass = Some(pass);
             }
-            Err(ref error @ Error::Io { ref source, .. }) if !is_lost(source) => {
+            // A file could not be opened, for example for want of descriptors.
+            Err(ref error @ Error::Io { ref source, .. })
+                if source.kind() != ErrorKind::NotFound =>
+            {
                 tracing::warn!(error = error_chain(error), "scrub postponed");
                 self.scrub.rest(RETRY_PAUSE);
                 self.scrub.pass = Some(pass);
@@ -249,13 +251,6 @@ impl Checkpointer {
             Err(error) => Err(error),
         }
     }
-}
-
-/// Whether a file is gone or the disk cannot read it. Other failures, such as a want of descriptors
-/// or of permission, say nothing of the data.
-fn is_lost(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::NotFound
-        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
 }
 
 /// Longest wait for the first pass, and for a state that can be scrubbed.

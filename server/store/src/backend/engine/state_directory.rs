@@ -150,7 +150,9 @@ impl StateDirectory {
                 .file_name()
                 .and_then(|name| name.to_str())
                 .unwrap_or_default();
-            if name.starts_with(STATE_PREFIX) && Some(&path) != kept.as_ref() {
+            // An operator's copy may be named `state-1.bak`.
+            let number = name.strip_prefix(STATE_PREFIX);
+            if number.is_some_and(|it| it.parse::<u64>().is_ok()) && Some(&path) != kept.as_ref() {
                 let removed = opener.remove(&path);
                 removed.map_err(Error::io("remove", &path))?;
             }

@@ -71,7 +71,6 @@ fn rot_is_found_on_disk_while_every_cache_has_the_good_bytes() {
         (EngineKind::Redb, &record[..16]),
         (EngineKind::Redb, &b"key-377"[..]),
         (EngineKind::Redb, &row[..16]),
-        (EngineKind::Redb, &b"crc32 "[..]),
         (EngineKind::Sled, &record[..16]),
     ];
     for (kind, content) in cases {
@@ -91,6 +90,22 @@ fn rot_is_found_on_disk_while_every_cache_has_the_good_bytes() {
         // The member must live to hand over and to be repaired.
         backend.batch().commit((3, 1), 501);
         wait(backend.checkpoint()).unwrap();
+    }
+}
+
+#[test]
+fn rot_in_current_is_repaired() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.try_open(scrubbing(&place)).unwrap();
+    commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
+    let path = place.directory.path().join("CURRENT");
+    let whole = fs::read_to_string(&path).unwrap();
+    for (sound, rotten) in [("crc32", "brc32"), ("backend 1", "backend 3")] {
+        assert!(whole.contains(sound));
+        fs::write(&path, whole.replace(sound, rotten)).unwrap();
+        until("the repair", || fs::read_to_string(&path).unwrap() == whole);
+        pass(&backend);
     }
 }
 

@@ -80,6 +80,11 @@ fn a_state_that_does_not_open_does_not_cost_the_other_one() {
         directory.write_current(&broken).unwrap();
         place.try_open(place.config()).unwrap_err();
         directory.write_current(&whole).unwrap();
+        let copy = directory.path(whole.generation).with_extension("bak");
+        fs::create_dir(&copy).unwrap();
+        drop(place.open());
+        assert!(copy.exists() && !directory.path(broken.generation).exists());
+        fs::remove_dir(copy).unwrap();
         check(&place, &state);
     }
 }
