@@ -10,7 +10,7 @@ use crate::client_tls::{command, succeed};
 use crate::digest::{repair, wait_alarms, wait_quarantined};
 use crate::managed::start;
 use crate::recovery_recorded::recording;
-use crate::support::{CALM, put, revision};
+use crate::support::{CALM, get, put, revision};
 use crate::wrong_data::copy;
 
 /// Waits until the member at `position` has a fitting revision for a time, and returns that time.
@@ -80,6 +80,8 @@ async fn a_leader_in_a_dispute_marks_a_write_that_changed_nothing_there() {
     marked(&cluster, leader, || now() - 2000, |it| it == first).await;
     // Each follower goes wrong at another entry, so no two members agree.
     for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        // Otherwise a slow follower would go wrong at the other's entry, and outvote the leader.
+        get(&cluster, follower, "key").await;
         let port = cluster.member(follower).unwrap().client_port;
         let plant = "/debug/failpoints/mvcc-revision-counted-twice";
         http::send(port, "PUT", plant, "1*on").await.unwrap();
