@@ -12,6 +12,9 @@ pub const SKEW_MAX: i64 = 10_000;
 /// Milliseconds by which a stamp may precede the mark of its position, since each has its tick.
 pub const TICKS_APART_MAX: i64 = 2000;
 
+/// Milliseconds for which a cluster keeps at least one time mark of each hour with writes.
+pub const MARKS_AGE_MAX: i64 = 90 * 24 * 3_600_000;
+
 /// A stamp that is out of order by more than these milliseconds is from an unset clock.
 pub const ERROR_MAX: i64 = 30 * 24 * 3_600_000;
 

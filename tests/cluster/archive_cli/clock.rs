@@ -314,7 +314,12 @@ async fn the_marks_of_a_slow_clock_do_not_answer_for_a_time_before_the_restore()
     new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
     start_and_write(&mut new, "corrected").await;
     let line = format!("revert who --archive=archive --yes --to={time}");
-    site.run_at(&new.url(0), &line, 0);
+    // A source that stamps its backlog after a late boot would look the same.
+    let (_, refusal) = site.run_at(&new.url(0), &line, 1);
+    assert!(refusal.contains("if its clock was behind"), "{refusal}");
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "corrected");
+    let advised = refusal.split(' ').find(|it| it.starts_with("--timeline="));
+    site.run_at(&new.url(0), &format!("{line} {}", advised.unwrap()), 0);
     assert_eq!(get(&new, 0, "who").await.unwrap(), "before");
 }
 

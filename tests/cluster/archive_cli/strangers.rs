@@ -339,9 +339,10 @@ async fn a_copy_of_a_copy_does_not_take_the_later_states_of_the_original() {
     let second = restored(&site, "first.db").await;
     let url = second.url(0);
     site.run_at(&url, "diff /a --from=2 --archive=archive", 0);
-    for point in ["3", "latest", &time] {
+    let fork = "last common revision is 2";
+    for (point, reason) in [("3", REFUSAL), ("latest", REFUSAL), (&time, fork)] {
         let line = format!("revert /a --to={point} --archive=archive --yes");
-        assert!(site.run_at(&url, &line, 1).1.contains(REFUSAL), "{point}");
+        assert!(site.run_at(&url, &line, 1).1.contains(reason), "{point}");
     }
 }
 

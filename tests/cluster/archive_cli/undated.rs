@@ -144,3 +144,50 @@ async fn a_parent_serves_its_last_revision_if_the_next_timeline_has_no_base_for_
     site.run("revert who --archive=archive --yes --to=2", 0);
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
 }
+
+#[tokio::test]
+async fn the_writes_of_a_cluster_with_another_archive_hide_its_idle_sources_state() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put who old"]).await;
+    let mut between = Site::prepare(Options::new(1));
+    let member = between.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+    between.cluster.start_all().unwrap();
+    between.cluster.wait_ready().await.unwrap();
+    between.write(&["put who between"]).await;
+    let time = marked_time(&between.cluster).await;
+    site.write(&["put who straggler"]).await;
+    site.run_at(&between.cluster.url(0), "snapshot save between.db", 0);
+
+    let mut new = Cluster::prepare(Options::new(1).flags(&site.flags)).unwrap();
+    let member = new.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore between.db {member} {BUMP}"), 0);
+    new.start_all().unwrap();
+    new.wait_ready().await.unwrap();
+    let own = put(&new, 0, "who", "new").await;
+    wait_gauge(&new, "revision", |it| it >= own).await;
+    let revert = format!("revert who --archive=archive --yes --to={time}");
+    let (_, refusal) = site.run_at(&new.url(0), &revert, 1);
+    assert!(refusal.contains("last common revision is 2"), "{refusal}");
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "new");
+}
+
+#[tokio::test]
+async fn a_revision_from_before_the_archive_is_left_to_the_cluster() {
+    let mut site = Site::prepare(Options::new(1));
+    site.cluster = Cluster::prepare(Options::new(1)).unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    put(&site.cluster, 0, "who", "early").await;
+    put(&site.cluster, 0, "who", "later").await;
+    site.cluster.terminate(0).await.unwrap();
+    let flags = site.flags.each_ref().map(String::as_str);
+    site.cluster.set_flags(0, &flags).unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.wait_archived().await;
+    let diff = "diff who --from=2 --archive=archive";
+    site.says(diff, 1, "own revision 2, leave out --archive");
+    site.run("compaction 3", 0);
+    assert!(!site.run(diff, 1).1.contains("leave out"));
+}

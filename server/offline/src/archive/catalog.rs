@@ -54,6 +54,8 @@ pub struct Catalog {
     pub sequel: Option<Sequel>,
     /// The id and first revision of its standby's timeline, if that is in the past that is read.
     pub follower: Option<(String, i64)>,
+    /// The last revision of this timeline that every later one in the past that is read has.
+    pub kept: Option<i64>,
     /// To the next timeline in the past that is read.
     pub(super) handover: Option<Handover>,
     /// The relation to `parent`, if there is one.
@@ -172,6 +174,7 @@ impl Catalog {
             follower: None,
             link: Link::Continued,
             inherited: None,
+            kept: None,
             lineage: Lineage::default(),
             forked_after: None,
             unreadable: None,
@@ -272,11 +275,6 @@ impl Catalog {
     /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
     pub fn has_source(&self) -> bool {
         self.link != Link::Continued
-    }
-
-    /// Whether the next timeline of the past that is read begins with this one's last state.
-    pub fn is_whole(&self) -> bool {
-        self.inherited.map(|it| it.revision) >= Some(self.end().revision) && self.sequel.is_none()
     }
 
     /// The last revision that a restore is known to have kept, if that is before the end.
@@ -404,11 +402,6 @@ impl Catalog {
             true => Fault::Gap(reached.revision, self.end().revision),
             false => Fault::Missing(reached.revision, next.revision),
         })
-    }
-
-    /// Whether its child in the past that is read may have run while this one was at `revision`.
-    pub fn may_overlap_child(&self, revision: i64) -> bool {
-        self.inherited.is_some_and(|end| revision >= end.revision)
     }
 
     fn awaits_first_base(&self) -> bool {

@@ -66,6 +66,7 @@ impl Handover {
 struct View {
     is_disputed: bool,
     inherited: Option<Position>,
+    kept: Option<i64>,
     forked_after: Option<Position>,
     restored_from: Option<i64>,
     sequel: Option<Sequel>,
@@ -108,12 +109,16 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
         let inherited = child
             .and_then(|it| it.parent.as_ref())
             .map(Parent::position);
+        // A cluster can be restored from a standby's timeline to before that one's own fork.
+        let later = line.iter().take_while(|later| later.id() != it.id());
+        let forks = later.filter_map(|later| Some(later.parent.as_ref()?.revision));
         let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
             || line.is_empty()
             || planted!("archive-descent-ignored");
         View {
             is_disputed: !is_past,
             inherited,
+            kept: inherited.and(forks.min()),
             forked_after: fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default())),
             restored_from: first_restore_of(it, catalogs),
             sequel: child.and_then(|child| sequel_of(it, child)),
@@ -126,6 +131,7 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
     for (catalog, view) in catalogs.iter_mut().zip(viewed) {
         catalog.is_disputed = view.is_disputed;
         catalog.inherited = view.inherited;
+        catalog.kept = view.kept;
         catalog.forked_after = view.forked_after;
         catalog.restored_from = view.restored_from;
         catalog.sequel = view.sequel;

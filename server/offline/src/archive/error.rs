@@ -103,7 +103,7 @@ pub enum Fault {
         part: &'static str,
     },
     /// Objects that were uploaded are not there.
-    #[error("objects are missing between revisions {0} and {1}")]
+    #[error("objects are missing {}", stretch(*.0, *.1))]
     Missing(i64, i64),
     /// The oldest base that has not expired is not there.
     #[error("the base at revision {0} is missing")]
@@ -141,4 +141,12 @@ fn advice(reachable: Option<i64>) -> String {
 fn time_text(time: i64) -> String {
     let time = DateTime::from_timestamp_millis(time).unwrap_or_default();
     time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+/// Changes of users and leases have positions, but no revisions of their own.
+fn stretch(from: i64, to: i64) -> String {
+    match from == to {
+        true => format!("within revision {from}, where only users or leases changed"),
+        false => format!("between revisions {from} and {to}"),
+    }
 }

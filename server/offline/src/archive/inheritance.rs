@@ -64,14 +64,9 @@ impl Inheritance {
         self.doubts(wanted) && self.points.iter().any(is_forked)
     }
 
-    /// Whether `wanted` is this source's last known state, in which it may have stayed for long.
-    pub fn ends_at(&self, wanted: Wanted<'_>) -> bool {
-        wanted.catalog.id() == self.timeline && wanted.revision == self.reached()
-    }
-
-    /// Whether this source had no timeline.
-    pub fn is_nameless(&self) -> bool {
-        quoin_proto::NAMELESS_SOURCE.split(' ').next() == Some(&self.timeline)
+    /// The source's last revision that the cluster has, if that is known.
+    pub fn last_revision(&self) -> Option<i64> {
+        Some(self.reached()).filter(|it| *it > 0)
     }
 
     fn reached(&self) -> i64 {

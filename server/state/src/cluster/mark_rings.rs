@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use quoin_base::wall_time::SKEW_MAX;
+use quoin_base::wall_time::{MARKS_AGE_MAX, SKEW_MAX};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_store::backend::TIME_MARK_ID;
 
@@ -17,7 +17,7 @@ use super::{Cluster, TimeMark};
 const FIRST_SLOT: u64 = TIME_MARK_ID + 28_800;
 const SECONDS: Range<u64> = FIRST_SLOT..FIRST_SLOT + 3600;
 const MINUTES: Range<u64> = SECONDS.end..SECONDS.end + 1440;
-const HOURS: Range<u64> = MINUTES.end..MINUTES.end + 90 * 24;
+const HOURS: Range<u64> = MINUTES.end..MINUTES.end + MARKS_AGE_MAX.unsigned_abs() / 3_600_000;
 pub(super) const SLOTS_END: u64 = HOURS.end;
 
 /// Where the leader's next marks go. Only valid while all its earlier ones have been applied.

@@ -21,6 +21,13 @@ pub(crate) enum Place {
     Unknown,
 }
 
+impl Place {
+    /// Whether `catalog` is the cluster's own timeline.
+    pub(super) fn writes(&self, catalog: &Catalog) -> bool {
+        matches!(self, Self::Writes(id) if id == catalog.id())
+    }
+}
+
 /// Marks `catalogs` for a reader of the cluster's past. `cluster` was read after the listing, and
 /// `named` is the value of `--timeline`. Drops the timeline of a cluster that has no data yet.
 pub(crate) async fn locate(

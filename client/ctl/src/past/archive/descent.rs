@@ -16,44 +16,62 @@ use crate::failure::{Failure, STATUS_ERROR};
 pub(super) struct Descent<'a> {
     pub(super) client: &'a Client,
     pub(super) place: &'a Place,
-    pub(super) catalogs: &'a [Catalog],
+    catalogs: &'a [Catalog],
     /// The cluster's, read after the listing.
     pub(super) revision: i64,
+    /// Those of its restores, nearest first, and then `followed`.
+    pub(super) sources: Vec<Inheritance>,
+    /// The source that it has followed as a standby, if any.
+    pub(super) followed: Vec<Inheritance>,
 }
 
-impl Descent<'_> {
-    /// `point` is what `catalog` has for `target`.
+impl<'a> Descent<'a> {
+    /// Asks the cluster for its sources.
+    pub(super) async fn new(
+        client: &'a Client,
+        place: &'a Place,
+        catalogs: &'a [Catalog],
+        revision: i64,
+    ) -> Result<Self, Error> {
+        let followed = inherited(client.followed().await)?;
+        let mut sources = inherited(client.restored_from().await)?;
+        sources.extend_from_slice(&followed);
+        Ok(Self {
+            client,
+            place,
+            catalogs,
+            revision,
+            sources,
+            followed,
+        })
+    }
+
+    /// The timeline that the cluster writes.
+    pub(super) fn own(&self) -> Option<&Catalog> {
+        self.catalogs.iter().find(|it| self.place.writes(it))
+    }
+
+    /// Whether the archive has the timeline `id`.
+    pub(super) fn lists(&self, id: &str) -> bool {
+        self.catalogs.iter().any(|it| it.id() == id)
+    }
+
+    /// `point` is what `catalog`, which the cluster does not write, has for `target`.
     pub(super) async fn check(
         &self,
         catalog: &Catalog,
         target: Target,
         point: &Point,
     ) -> Result<(), Failure> {
+        assert!(!self.place.writes(catalog), "no stranger");
         let wanted = Wanted {
             catalog,
             revision: point.position.revision,
             is_by_time: matches!(target, Target::Time(_)),
         };
-        if matches!(self.place, Place::Writes(id) if id == catalog.id()) {
-            return Ok(());
-        }
-        let followed = inherited(self.client.followed().await)?;
-        let mut sources = inherited(self.client.restored_from().await)?;
-        sources.extend_from_slice(&followed);
-        if !self
-            .is_suspect(wanted, &sources, target, point.time)
-            .await?
-        {
-            return Ok(());
-        }
-        // The source may have idled at a common state, while this cluster went on from there.
-        let has_passed = wanted.is_by_time
-            && !matches!(self.place, Place::Writes(_))
-            && revision_in_cluster(self.client, target).await? > Some(wanted.revision);
-        if !has_passed
-            && ((followed.iter()).any(|it| it.has_copied(wanted, self.catalogs))
-                || relation_of(self.client, catalog, Some(point.position)).await?
-                    == Relation::Ancestor)
+        if !self.is_suspect(wanted, target, point.time).await?
+            || (self.followed.iter()).any(|it| it.has_copied(wanted, self.catalogs))
+            || relation_of(self.client, catalog, Some(point.position)).await? == Relation::Ancestor
         {
             return Ok(());
         }
@@ -72,13 +90,11 @@ impl Descent<'_> {
     async fn is_suspect(
         &self,
         wanted: Wanted<'_>,
-        sources: &[Inheritance],
         target: Target,
         time: i64,
     ) -> Result<bool, Error> {
-        let (client, catalog) = (self.client, wanted.catalog);
+        let (client, catalog, sources) = (self.client, wanted.catalog, &self.sources);
         let marked = async |time| revision_in_cluster(client, Target::Time(time)).await;
-        let is_undated = |it: &Inheritance| wanted.is_by_time && it.ends_at(wanted);
         // Revision 1 is that of an empty store.
         let has_data = self.revision > 1;
         let asked = match target {
@@ -90,25 +106,10 @@ impl Descent<'_> {
                 sources.iter().any(|it| it.doubts(wanted))
             }
             // Its own archive also has the writes that its restore has discarded.
-            (Place::Writes(own), _) => {
-                // No object dates the writes of a copy that had no archive.
-                let is_indirect = sources.first().is_some_and(Inheritance::is_nameless);
-                let own = self.catalogs.iter().find(|it| it.id() == own);
-                let parent = own.and_then(|it| it.parent.as_ref());
-                let is_parent = parent.is_some_and(|it| it.timeline == catalog.id());
-                // The cluster in between may have served by then, before it used the archive.
-                let is_bypassed = wanted.is_by_time
-                    && catalog.may_overlap_child(wanted.revision)
-                    && (is_indirect || !is_parent);
-                is_bypassed
-                    || (sources.iter())
-                        .any(|it| it.refutes(wanted) || is_indirect && is_undated(it))
-            }
+            (Place::Writes(_), _) => sources.iter().any(|it| it.refutes(wanted)),
             // A restore drops all marks, so a copy with one ran beside its original by then.
             (Place::Descends, _) => {
-                // A second restore has dropped the marks of the first copy.
                 sources.iter().any(|it| it.doubts(wanted))
-                    || sources.iter().skip(1).any(is_undated)
                     || marked(asked.max(time)).await?.is_some()
             }
             (Place::Forked(id), _) => id == catalog.id(),

@@ -11,13 +11,15 @@ use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
-    ArchiveError, Catalog, Position, Role, Target, Versions, are_related, choose, is_own_time,
+    ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
 };
 use tonic::Code;
 
 use super::connected::{Place, locate, revision_in_cluster};
+use super::dating::Dating;
 use super::descent::Descent;
-use super::point::{Point, describe_end, is_after_end};
+use super::point::{Point, is_after_end};
+use super::refill;
 use super::source::{Source, refuse_flags};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
@@ -89,6 +91,21 @@ impl ArchivedPast {
         range: KeyRange,
         is_later_end: bool,
     ) -> Result<State, Failure> {
+        match self.find(client, target, range, is_later_end).await {
+            Err(failure) if self.source.timeline.is_none() => {
+                Err(self.with_own_history(client, target, failure).await)
+            }
+            found => found,
+        }
+    }
+
+    async fn find(
+        &self,
+        client: &Client,
+        target: Target,
+        range: KeyRange,
+        is_later_end: bool,
+    ) -> Result<State, Failure> {
         if let Some(revision) = self.served_unarchived(client, target).await? {
             crate::complain(&format!(
                 "Using revision {revision} of the cluster, because its timeline lacks that time."
@@ -96,7 +113,9 @@ impl ArchivedPast {
             return Ok(State::Cluster(revision));
         }
         let catalog = self.undisputed(self.choose(target)?, target)?;
-        self.check_refill(catalog, target)?;
+        if self.is_current(catalog) && self.source.timeline.is_none() {
+            refill::check(catalog, &self.catalogs, target, &self.source)?;
+        }
         if is_after_end(catalog, target)
             && (is_later_end || self.is_current(catalog))
             && let Some(revision) = revision_in_cluster(client, target).await?
@@ -110,37 +129,11 @@ impl ArchivedPast {
             }
             return Ok(State::Cluster(revision));
         }
-        self.check_end(client, catalog, target).await?;
-        let (source, chosen) = (self.source.clone(), catalog.clone());
-        let read = move || {
-            Point::read(&source, &chosen, target, |past, told| {
-                past.pairs(&range, told)
-            })
+        let (point, pairs) = match (&self.source.timeline, self.is_current(catalog)) {
+            (Some(_), _) => self.read(catalog, target, range).await?,
+            (None, true) => self.read_own(client, catalog, target, range).await?,
+            (None, false) => self.read_other(client, catalog, target, range).await?,
         };
-        let (point, pairs) = match aside(read).await {
-            Err(failure) if self.is_current(catalog) => {
-                return Err(with_own_revision(client, target, failure).await);
-            }
-            Err(failure) => return Err(self.with_own_history(catalog, target, failure)),
-            Ok(read) => read,
-        };
-        // The cluster's marks show that a clock went back before the next upload does.
-        if self.is_current(catalog)
-            && self.source.timeline.is_none()
-            && let Err(error) = revision_in_cluster(client, target).await
-            && matches!(&error, Error::Server(it) if it.code == Code::FailedPrecondition)
-        {
-            return Err(error.into());
-        }
-        if self.source.timeline.is_none() {
-            let descent = Descent {
-                client,
-                place: &self.place,
-                catalogs: &self.catalogs,
-                revision: self.cluster.revision,
-            };
-            descent.check(catalog, target, &point).await?;
-        }
         crate::complain(&format!("Using {point}."));
         if !self.is_current(catalog) {
             crate::complain(match catalog.is_distrusted {
@@ -151,65 +144,112 @@ impl ArchivedPast {
         Ok(State::Saved(pairs, point.position.revision))
     }
 
-    /// Replaces the advice to take the end of another timeline, which a restore may have discarded.
-    fn with_own_history(&self, other: &Catalog, target: Target, mut failure: Failure) -> Failure {
-        if matches!(target, Target::Revision(_)) && is_after_end(other, target) {
-            failure.diagnosis = format!(
-                "Next: for a revision of this cluster, which is at {}, leave out --archive. \
-                 Timeline {} is of another cluster or from before a restore; `quoinctl archive \
-                 list {}` shows what the archive has",
-                self.cluster.revision,
-                other.id(),
-                self.source.word()
-            );
-        }
-        failure
+    async fn read(
+        &self,
+        catalog: &Catalog,
+        target: Target,
+        range: KeyRange,
+    ) -> Result<(Point, Pairs), Failure> {
+        let (source, chosen) = (self.source.clone(), catalog.clone());
+        let read = move || {
+            Point::read(&source, &chosen, target, |past, told| {
+                past.pairs(&range, told)
+            })
+        };
+        aside(read).await.map_err(|mut failure| {
+            // Its advice is the end of the timeline, which a restore may have discarded.
+            if matches!(target, Target::Revision(_))
+                && !self.is_current(catalog)
+                && is_after_end(catalog, target)
+            {
+                failure.diagnosis = format!(
+                    "Next: for a revision of this cluster, which is at {}, leave out --archive. \
+                     Timeline {} is of another cluster or from before a restore; `quoinctl \
+                     archive list {}` shows what the archive has",
+                    self.cluster.revision,
+                    catalog.id(),
+                    self.source.word()
+                );
+            }
+            failure
+        })
     }
 
-    /// Refuses a time by which the cluster may have had writes beyond the end of `catalog`, which
-    /// a revert would undo.
-    async fn check_end(
+    async fn read_own(
         &self,
         client: &Client,
         catalog: &Catalog,
         target: Target,
-    ) -> Result<(), Failure> {
-        let is_meant = self.is_current(catalog) || self.source.timeline.is_some();
-        if is_meant || !matches!(target, Target::Time(_)) {
-            return Ok(());
+        range: KeyRange,
+    ) -> Result<(Point, Pairs), Failure> {
+        let read = self.read(catalog, target, range).await?;
+        // The cluster's marks show that a clock went back before the next upload does.
+        if let Err(error) = revision_in_cluster(client, target).await
+            && matches!(&error, Error::Server(it) if it.code == Code::FailedPrecondition)
+        {
+            return Err(error.into());
         }
-        let (end, marked) = (
-            catalog.end().revision,
-            revision_in_cluster(client, target).await?,
-        );
-        // Only a forced cluster has the very marks of its parent.
-        let is_forced = |it: &Catalog| !it.has_source() && it.followed_until.is_none();
-        let is_covered = match (is_after_end(catalog, target), marked) {
-            // The timeline of a replaced cluster goes on for as long as that runs.
-            (false, _) => self.current().is_some() || marked <= Some(end),
-            _ if catalog.is_whole() && self.current().is_some() => true,
-            (true, None) => {
-                catalog.is_whole()
-                    || self.cluster.revision <= end && catalog.restored_from.is_none()
-            }
-            (true, Some(revision)) => revision == end && self.current().is_some_and(is_forced),
+        Ok(read)
+    }
+
+    /// Reads a state that the cluster must have inherited, and have had at a given time.
+    async fn read_other(
+        &self,
+        client: &Client,
+        catalog: &Catalog,
+        target: Target,
+        range: KeyRange,
+    ) -> Result<(Point, Pairs), Failure> {
+        let descent =
+            Descent::new(client, &self.place, &self.catalogs, self.cluster.revision).await?;
+        let dating = match target {
+            Target::Time(time) => Some(Dating::new(&descent, catalog, time).await?),
+            _ => None,
         };
-        if is_covered {
-            return Ok(());
-        }
-        let text = describe_end(catalog, target).unwrap_or_else(|| {
-            format!(
-                "the timeline ends at revision {end}, and this cluster may have writes from before \
-                 that time which it lacks"
-            )
-        });
-        let mut failure = Failure::new(STATUS_ERROR, text);
-        failure.diagnosis = format!(
-            "Next: give a revision instead of the time, or add --timeline={} to take that timeline's \
-             state all the same",
-            catalog.id()
-        );
-        Err(with_own_revision(client, target, failure).await)
+        dating.iter().try_for_each(Dating::check_end)?;
+        let (point, pairs) = self.read(catalog, target, range).await?;
+        descent.check(catalog, target, &point).await?;
+        (dating.iter()).try_for_each(|it| it.check_fork(point.position.revision))?;
+        Ok((point, pairs))
+    }
+
+    /// Adds to a refusal that the cluster has `target` itself.
+    async fn with_own_history(
+        &self,
+        client: &Client,
+        target: Target,
+        mut failure: Failure,
+    ) -> Failure {
+        let Ok(Some(revision)) = revision_in_cluster(client, target).await else {
+            return failure;
+        };
+        let is_readable = self.probe(client, revision).await.is_ok();
+        let note = match target {
+            Target::Time(_) => format!(
+                "Note: by its marks, the cluster had reached revision {revision} by then, so a \
+                 lower one lacks earlier writes{}",
+                match is_readable {
+                    true => ". The command works without --archive",
+                    false => "",
+                }
+            ),
+            _ if !is_readable || failure.diagnosis.contains("--archive") => return failure,
+            _ => format!("Note: for the cluster's own revision {revision}, leave out --archive"),
+        };
+        let diagnosis = format!("{note}\n{}", failure.diagnosis);
+        diagnosis.trim_end().clone_into(&mut failure.diagnosis);
+        failure
+    }
+
+    /// Whether the cluster can still read `revision`.
+    async fn probe(&self, client: &Client, revision: i64) -> Result<(), Error> {
+        let request = RangeRequest {
+            key: self.key.clone(),
+            revision,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        client.get(Get::from(request)).await.map(drop)
     }
 
     /// The cluster's revision, if it served by itself at a time that its timeline lacks. Its
@@ -251,13 +291,7 @@ impl ArchivedPast {
         {
             return Ok(None);
         }
-        let probe = RangeRequest {
-            key: self.key.clone(),
-            revision,
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        match client.get(Get::from(probe)).await {
+        match self.probe(client, revision).await {
             Err(error) if error.server_kind() == Some(ServerErrorKind::Compacted) => {
                 let text = format!(
                     "the cluster was at revision {revision} then, which it has compacted, and \
@@ -364,73 +398,11 @@ impl ArchivedPast {
         (self.current()).ok_or_else(|| failure(&ArchiveError::Disputed(ids)))
     }
 
-    /// While a cluster is empty, `target` means the owner's state. A revert that refills it must
-    /// not mean the cluster's own when the operator repeats it.
-    fn check_refill(&self, chosen: &Catalog, target: Target) -> Result<(), Failure> {
-        let is_unnamed_own = self.is_current(chosen) && self.source.timeline.is_none();
-        let has_owned = matches!(chosen.role, Role::Former(_));
-        // The old archive may have been copied back after this cluster had claimed the empty place.
-        let claims = |it: &Catalog| match chosen.is_contested {
-            true => it.role == Role::Rival,
-            false => it.role == Role::Owner,
-        };
-        let is_stranger = |it: &&Catalog| claims(it) && !are_related(it, chosen, &self.catalogs);
-        let claimants = Vec::from_iter(self.catalogs.iter().filter(is_stranger));
-        let owner = claimants.iter().max_by_key(|it| it.end().revision);
-        let Some(owner) = owner.filter(|_| is_unnamed_own && !has_owned) else {
-            return Ok(());
-        };
-        let is_ambiguous = match target {
-            Target::Latest | Target::Position(_) => true,
-            Target::Revision(revision) => revision <= owner.end().revision,
-            // Revision 1 is that of an empty store.
-            Target::Time(time) => (chosen.dated()).all(|it| it.to.revision <= 1 || it.time > time),
-        };
-        if !is_ambiguous {
-            return Ok(());
-        }
-        let holders = self.catalogs.iter().filter(|it| {
-            matches!(target, Target::Revision(revision) if it.reaches(revision))
-                && (it.id() == owner.id() || matches!(it.role, Role::Former(_)))
-                && are_related(it, owner, &self.catalogs)
-        });
-        let other = holders.max_by_key(|it| it.role).unwrap_or(owner);
-        let text = "this cluster does not descend from the one that claims the archive, and that \
-                    point could be of either";
-        let mut failure = Failure::new(STATUS_ERROR, text);
-        let theirs = match claimants.len() {
-            1 => format!("--timeline={} for that one's state", other.id()),
-            _ => format!(
-                "a --timeline from `quoinctl archive list {}`",
-                self.source.word()
-            ),
-        };
-        let own = chosen.id();
-        failure.diagnosis = format!("Next: add {theirs}, or --timeline={own} for this cluster's");
-        Err(failure)
-    }
-
     fn current(&self) -> Option<&Catalog> {
         self.catalogs.iter().find(|it| self.is_current(it))
     }
 
     fn is_current(&self, catalog: &Catalog) -> bool {
-        matches!(&self.place, Place::Writes(id) if id == catalog.id())
+        self.place.writes(catalog)
     }
-}
-
-/// Adds what the cluster knows of a time that the archive cannot serve.
-async fn with_own_revision(client: &Client, target: Target, mut failure: Failure) -> Failure {
-    if matches!(target, Target::Time(_))
-        && let Ok(Some(revision)) = revision_in_cluster(client, target).await
-    {
-        let note = format!(
-            "Note: the cluster had reached revision {revision} by then, so a lower one lacks \
-             earlier writes. Unless it is compacted, the command works without --archive"
-        );
-        failure.diagnosis = format!("{note}\n{}", failure.diagnosis)
-            .trim_end()
-            .to_owned();
-    }
-    failure
 }
