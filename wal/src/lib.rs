@@ -45,4 +45,4 @@ pub use examination::Examination;
 pub use log::{Completion, Log, Recovery, TornTail};
 pub use metrics::{DURATION_BUCKET_BOUNDS, Histogram, Metrics};
 pub use pump::Pump;
-pub use segment::FORMAT_VERSION;
+pub use segment::{FORMAT_VERSION, is_log_file};

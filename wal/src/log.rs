@@ -284,7 +284,8 @@ impl Log {
     }
 
     /// Checks that every segment in use or prepared still has its name, header, length and last
-    /// frame. Sets others aside that were copied in. Blocks, but delays no write.
+    /// frame. Sets others aside that were copied in. Blocks. Only the renaming of a later
+    /// segment than its own can delay a write.
     ///
     /// # Errors
     /// One was deleted, moved, replaced or truncated. No later write completes successfully.

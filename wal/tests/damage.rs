@@ -380,3 +380,23 @@ fn a_spare_of_another_log_does_not_become_the_segment_of_its_number() {
     let (_, recovery) = open(&own).unwrap();
     assert_eq!(recovery.last.map_or(0, |it| it.index), next - 1);
 }
+
+#[test]
+fn a_spare_that_is_a_link_to_a_live_segment_is_not_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || Log::open(Arc::new(FileStorage), small_config(directory.path()));
+    let segment = |number: u64| directory.path().join(format!("{number:016x}.wal"));
+    let (log, _) = open().unwrap();
+    append(&log, 1..11, 1);
+    log.close().unwrap();
+    std::fs::hard_link(segment(1), segment(0).with_extension("spare")).unwrap();
+    let (log, _) = open().unwrap();
+    let mut next = 11;
+    while !segment(4).exists() {
+        append(&log, next..next + 10, 1);
+        next += 10;
+    }
+    log.close().unwrap();
+    let (_, recovery) = open().unwrap();
+    assert_eq!(recovery.last.map(|it| it.index), Some(next - 1));
+}

@@ -14,6 +14,7 @@ mod watermark;
 pub(crate) use handle::{Segment, Witness};
 pub use header::FORMAT_VERSION;
 pub(crate) use header::{HEADER_BYTES, decode_header, encode_header, has_lost_header, read_header};
+pub use name::is_log_file;
 pub(crate) use name::{LOCK_FILE_NAME, Name};
 pub(crate) use preallocator::{Preallocator, create_segment};
 pub(crate) use reader::{Frame, SegmentReader};

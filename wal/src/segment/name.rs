@@ -41,6 +41,11 @@ impl Name {
 /// File that is locked while the log is open.
 pub(crate) const LOCK_FILE_NAME: &str = "LOCK";
 
+/// Whether an open of the log writes to a file of this name.
+pub fn is_log_file(name: &str) -> bool {
+    name == LOCK_FILE_NAME || matches!(Name::parse(name), Some(Name::Segment(_) | Name::Spare(_)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

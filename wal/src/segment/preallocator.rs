@@ -21,7 +21,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use quoin_failpoint::failpoint;
 
-use super::{HEADER_BYTES, Name, Segment, encode_header};
+use super::{HEADER_BYTES, Name, Segment, decode_header, encode_header};
 use crate::config::{Config, SEGMENTS_PER_LOG};
 use crate::error::Error;
 use crate::metrics::{Metrics, add};
@@ -154,11 +154,12 @@ impl Preallocator {
             let Some(Name::Segment(sequence)) = Name::parse(&name) else {
                 continue;
             };
-            // Held over the rename, so that the thread cannot give this name to its own segment.
             let plan = self.plan.lock();
             if (oldest..plan.next_sequence + u64::from(plan.wanted)).contains(&sequence) {
                 continue;
             }
+            // Held over the rename, if the thread could still give this name to its own segment.
+            let plan = (sequence >= oldest).then_some(plan);
             let from = directory.join(name);
             let to = from.with_extension("stale");
             let renamed = self.storage.rename(&from, &to);
@@ -278,7 +279,7 @@ impl Preallocator {
             Err(Error::Io { source, .. }) => source.kind() == ErrorKind::NotFound,
             _ => false,
         };
-        let reused = spare.map(|number| self.prepare_from_spare(sequence, number));
+        let reused = spare.and_then(|number| self.prepare_from_spare(sequence, number).transpose());
         let segment = match reused.filter(|it| !is_gone(it)) {
             Some(reused) => reused?,
             None => {
@@ -303,13 +304,23 @@ impl Preallocator {
         Ok(())
     }
 
-    fn prepare_from_spare(&self, sequence: u64, number: u64) -> Result<Segment, Error> {
+    /// `None` if the file is not the segment that was purged under `number`, and is dropped.
+    fn prepare_from_spare(&self, sequence: u64, number: u64) -> Result<Option<Segment>, Error> {
         let from = self
             .config
             .directory
             .join(Name::Spare(number).to_file_name());
         let opened = self.storage.open(&from);
         let file = opened.map_err(|source| Error::io("open", &from, source))?;
+        // An operator may have put back a hard link to a file that is a live segment by now.
+        let mut page = vec![0; HEADER_BYTES as usize];
+        let is_purged = file.read_at(0, &mut page).is_ok()
+            && decode_header(&from, &page, self.config.log_id, number).is_ok();
+        if !is_purged {
+            let removed = self.storage.remove(&from);
+            removed.map_err(|source| Error::io("remove", &from, source))?;
+            return Ok(None);
+        }
         failpoint!("wal-spare-before-header", |text| Err(Error::failpoint(
             "write the header of",
             &from,
@@ -328,7 +339,7 @@ impl Preallocator {
             Name::Segment(sequence),
         )?;
         add(&self.metrics.segments_recycled, 1);
-        Ok(Segment::new(sequence, path, file, extent))
+        Ok(Some(Segment::new(sequence, path, file, extent)))
     }
 
     /// Waits between two chunks of zeros. False: stop zeroing, use it as it is.
