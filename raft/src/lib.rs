@@ -60,7 +60,7 @@ pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 /// Durations by bucket, and the upper bounds of the buckets in microseconds.
 pub use quoin_wal::{DURATION_BUCKET_BOUNDS, Histogram};
 /// Works a log without threads, see [`LogStore::open_pumped`], and what it may lie on.
-pub use quoin_wal::{Error as WalError, Pump, storage};
+pub use quoin_wal::{Error as WalError, Pump, is_log_file, storage};
 pub use shared::Leadership;
 pub use stages::Stages;
 pub use state_machine::{

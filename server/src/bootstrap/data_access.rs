@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use quoin_offline::{identity, pairing};
-use quoin_raft::storage::is_absent;
+use quoin_raft::{is_log_file, storage::is_absent};
+use quoin_store::backend::own_paths;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
@@ -29,6 +30,9 @@ pub(super) fn check(member: &Path, log: &Path) -> io::Result<()> {
         return Err(at(data, error));
     }
     for path in written(member, log) {
+        if path.parent() == Some(log) && path.is_dir() {
+            return Err(at(&path, Errno::ISDIR.into()));
+        }
         let mut access = Access::READ_OK | Access::WRITE_OK;
         access.set(Access::EXEC_OK, path.is_dir());
         // An old seccomp profile answers this call with EPERM, which says nothing of the file.
@@ -45,30 +49,12 @@ pub(super) fn check(member: &Path, log: &Path) -> io::Result<()> {
 /// `lost+found` or an operator's files.
 fn written(member: &Path, log: &Path) -> Vec<PathBuf> {
     let backend = member.join("backend");
-    let is_state = |path: &PathBuf| is_numbered(path, "state-", "");
-    let is_segment = |it: &PathBuf| is_numbered(it, "", ".wal") || is_numbered(it, "", ".spare");
-    let mut pending = Vec::from_iter(entries(&backend).filter(is_state));
-    let mut paths = vec![log.join("LOCK"), backend.join("CURRENT")];
+    let listed = fs::read_dir(log).into_iter().flatten().flatten();
+    let own = listed.filter(|it| it.file_name().to_str().is_some_and(is_log_file));
+    let mut paths = own_paths(&backend);
+    paths.extend(own.map(|it| it.path()));
     paths.extend([member.to_owned(), log.to_owned(), backend]);
-    paths.extend(entries(log).filter(is_segment));
-    while let Some(path) = pending.pop() {
-        if path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
-            pending.extend(entries(&path));
-        }
-        paths.push(path);
-    }
     paths
-}
-
-fn is_numbered(path: &Path, prefix: &str, suffix: &str) -> bool {
-    let name = path.file_name().and_then(|it| it.to_str());
-    let number = name.and_then(|it| it.strip_prefix(prefix)?.strip_suffix(suffix));
-    number.is_some_and(|it| u64::from_str_radix(it, 16).is_ok())
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let listed = fs::read_dir(directory).into_iter().flatten();
-    listed.flatten().map(|entry| entry.path())
 }
 
 #[cfg(test)]
@@ -77,14 +63,17 @@ mod tests {
 
     use super::*;
 
-    const OWN: [&str; 5] = [
-        "wal/1.wal",
-        "wal/2.spare",
+    const OWN: [&str; 7] = [
+        "wal/0000000000000001.wal",
+        "wal/0000000000000002.spare",
         "wal/LOCK",
         "backend/CURRENT",
         "backend/state-1/slabs/64",
+        "backend/state-2/state.redb",
+        "backend/state-2/blocks",
     ];
-    const FOREIGN: [&str; 4] = [
+    const FOREIGN: [&str; 5] = [
+        "backend/state-2/state.redb.bak",
         "wal/0.stale",
         "wal/copy.wal",
         "wal/lost+found/9",
@@ -110,6 +99,7 @@ mod tests {
             "backend",
             "backend/state-1",
             "backend/state-1/slabs",
+            "backend/state-2",
         ];
         let mut expected = Vec::from_iter(OWN.iter().chain(&directories).map(|it| member.join(it)));
         let mut paths = written(member, &log);
@@ -128,8 +118,12 @@ mod tests {
         // Root may write to any file.
         let opened = fs::File::options().write(true).open(segment);
         assert_eq!(check(member, &log).is_ok(), opened.is_ok());
-        fs::create_dir(member.join(identity::FILE_NAME)).unwrap();
-        let error = check(member, &log).unwrap_err().to_string();
-        assert!(error.contains(identity::FILE_NAME), "{error}");
+        fs::remove_file(member.join(OWN[0])).unwrap();
+        fs::remove_file(log.join("LOCK")).unwrap();
+        for name in ["wal/LOCK", identity::FILE_NAME] {
+            fs::create_dir(member.join(name)).unwrap();
+            let error = check(member, &log).unwrap_err().to_string();
+            assert!(error.contains(name), "{error}");
+        }
     }
 }

@@ -37,7 +37,7 @@ pub use self::engine::EngineKind;
 pub use self::engine::SealedCopy;
 #[doc(hidden)]
 pub use self::engine::simulated_disk::{SimulatedDisk, SimulatedEngine};
-pub use self::engine::state_directory::{FORMAT, disk_bytes, engine_in};
+pub use self::engine::state_directory::{FORMAT, disk_bytes, engine_in, own_paths};
 pub use self::error::Error;
 pub use self::error::is_full;
 pub use self::file_check::FileCheck;

@@ -8,7 +8,8 @@
 //!
 //! The first damage is recorded in the cold store, as by a failed read, and ends
 //! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
-//! whose content is known, is repaired here.
+//! whose content is known, is repaired here. A read that the system refused proves
+//! no damage, so the scrub goes on after one, and a clean pass clears the record.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use super::inventory::Inventory;
 use super::recovery::{corrupt_meta, read_meta};
 use super::recycle::RETRY_PAUSE;
 use crate::backend::config::Config;
+use crate::backend::engine::EngineKind;
 use crate::backend::error::Error;
 use crate::backend::format::table::Table;
 use crate::backend::view::cold::ColdStore;
@@ -56,6 +58,8 @@ pub(super) struct Pass {
     last: Revision,
     bytes: u64,
     began: Instant,
+    /// Failed reads before the pass. It does not vouch for what a later one has met.
+    failures_before: u64,
 }
 
 /// What a pass checks next.
@@ -113,7 +117,10 @@ impl Checkpointer {
     pub(super) fn scrub_step(&mut self) -> Result<(), Error> {
         let interval = self.shared.config.scrub_interval;
         let cold = self.cold.clone().filter(|_| self.is_on_disk());
-        let Some(cold) = cold.filter(|cold| cold.damage().is_none()) else {
+        // A pass reopens sled, which stops the member if the disk still fails.
+        let may_retry = self.shared.config.engine != EngineKind::Sled;
+        let is_open = |error: Error| may_retry && !error.is_damage();
+        let Some(cold) = cold.filter(|cold| cold.damage().is_none_or(is_open)) else {
             self.scrub.rest(interval.min(FIRST_PAUSE));
             return Ok(());
         };
@@ -123,6 +130,9 @@ impl Checkpointer {
         };
         let (rate, began) = (self.shared.config.scrub_bytes_per_second, Instant::now());
         match self.check_some(&cold, &mut pass, rate.min(STEP_BYTES)) {
+            Ok(_) if pass.has_ended() && cold.note_verified(pass.failures_before).is_err() => {
+                self.scrub.rest(interval.min(FIRST_PAUSE));
+            }
             Ok(_) if pass.has_ended() => {
                 self.shared.scrubbed.passes.fetch_add(1, Ordering::Relaxed);
                 self.shared.is_verified.store(true, Ordering::Relaxed);
@@ -147,7 +157,10 @@ impl Checkpointer {
             Err(error) => {
                 let path = cold.path().display();
                 tracing::error!(%path, error = error_chain(&error), "scrub found damaged data");
-                self.scrub.rest(interval.min(FIRST_PAUSE));
+                // A disk that keeps refusing may hold the last copy, so it is spared.
+                let is_lasting = cold.damage().is_some() && !error.is_damage();
+                let pause_max = if is_lasting { interval } else { FIRST_PAUSE };
+                self.scrub.rest(interval.min(pause_max));
                 // After a checksum error sled refuses every call until it is reopened.
                 cold.engine()?.drop_caches()?;
                 cold.unreadable(error);
@@ -163,6 +176,7 @@ impl Checkpointer {
             last: self.shared.view.load().checkpointed,
             bytes: 0,
             began: Instant::now(),
+            failures_before: cold.failures_count(),
         })
     }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use quoin_failpoint::failpoint;
 use quoin_raft::storage::{ReadOnlyStorage, Storage};
 
+use super::block_storage::BLOCK_FILE;
 use super::{EngineKind, OpenEngine};
 use crate::backend::error::Error;
 
@@ -131,7 +132,7 @@ impl StateDirectory {
             text
         )));
         self.sync()?;
-        self.remove(Some(self.path(current)), opener)
+        self.remove(Some(current), opener)
     }
 
     /// Removes every state directory.
@@ -143,16 +144,10 @@ impl StateDirectory {
         self.remove(None, opener)
     }
 
-    fn remove(&self, kept: Option<PathBuf>, opener: &dyn OpenEngine) -> Result<(), Error> {
+    fn remove(&self, current: Option<u64>, opener: &dyn OpenEngine) -> Result<(), Error> {
         let listed = opener.list(&self.root);
         for path in listed.map_err(Error::io("list", &self.root))? {
-            let name = path
-                .file_name()
-                .and_then(|name| name.to_str())
-                .unwrap_or_default();
-            // An operator's copy may be named `state-1.bak`.
-            let number = name.strip_prefix(STATE_PREFIX);
-            if number.is_some_and(|it| it.parse::<u64>().is_ok()) && Some(&path) != kept.as_ref() {
+            if own_generation(&path, current).is_some_and(|it| Some(it) != current) {
                 let removed = opener.remove(&path);
                 removed.map_err(Error::io("remove", &path))?;
             }
@@ -237,6 +232,39 @@ pub fn engine_in(directory: &Path) -> Result<Option<EngineKind>, Error> {
     kind.ok_or_else(unknown).map(Some)
 }
 
+/// The files and directories below `directory` that an open of the backend writes to.
+#[doc(hidden)]
+pub fn own_paths(directory: &Path) -> Vec<PathBuf> {
+    let entries = |directory: &Path| {
+        let listed = fs::read_dir(directory).into_iter().flatten();
+        Vec::from_iter(listed.flatten().map(|entry| entry.path()))
+    };
+    let mut paths = vec![directory.join(CURRENT)];
+    let mut pending = entries(directory);
+    let current = StateDirectory::new(directory, Arc::new(ReadOnlyStorage)).read_current();
+    let current = current.ok().flatten().map(|it| it.generation);
+    pending.retain(|it| own_generation(it, current).is_some());
+    while let Some(path) = pending.pop() {
+        // sled names its files itself. Beside those of redb, any other is an operator's.
+        if path.join(super::redb::FILE_NAME).exists() {
+            paths.extend([super::redb::FILE_NAME, BLOCK_FILE].map(|name| path.join(name)));
+        } else if !path.is_symlink() || path.parent() == Some(directory) {
+            pending.extend(entries(&path));
+        }
+        paths.push(path);
+    }
+    paths
+}
+
+/// The number of a state that a backend at `current` can have made. An operator's copy may be named
+/// `state-1.bak` or `state-20270105`.
+fn own_generation(path: &Path, current: Option<u64>) -> Option<u64> {
+    let digits = path.file_name()?.to_str()?.strip_prefix(STATE_PREFIX)?;
+    let generation: u64 = digits.parse().ok()?;
+    let is_reachable = generation.saturating_sub(current.unwrap_or(0)) <= ATTEMPTS_MAX;
+    (is_reachable && generation.to_string() == digits).then_some(generation)
+}
+
 /// Makes the entries of a directory durable.
 ///
 /// # Errors
@@ -264,6 +292,8 @@ pub fn disk_bytes(path: &Path) -> u64 {
 
 pub(crate) const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
+/// States that one process may begin without finishing any. One beyond that stays after a crash.
+const ATTEMPTS_MAX: u64 = 100_000;
 const STATE_PREFIX: &str = "state-";
 /// Far above what it holds: a longer file is not one of ours.
 const CURRENT_BYTES_MAX: usize = 4096;

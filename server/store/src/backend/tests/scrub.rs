@@ -1,6 +1,7 @@
 //! The scrub finds rot that no read has met, and none where there is none.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,7 @@ use quoin_base::revision::Revision;
 
 use super::space::{check_kept, commit, discard_most, value};
 use super::{Place, wait};
-use crate::backend::{Backend, Config, EngineKind, Table};
+use crate::backend::{Backend, Config, EngineKind, Error, Table};
 
 const ON_DISK: [EngineKind; 2] = [EngineKind::Redb, EngineKind::Sled];
 
@@ -91,6 +92,24 @@ fn rot_is_found_on_disk_while_every_cache_has_the_good_bytes() {
         backend.batch().commit((3, 1), 501);
         wait(backend.checkpoint()).unwrap();
     }
+}
+
+#[test]
+fn a_clean_pass_clears_a_refused_read_but_not_rot() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.try_open(scrubbing(&place)).unwrap();
+    commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
+    let cold = backend.shared().view.load().directory.cold.clone().unwrap();
+    let refused = || Error::engine("redb", "read")(io::Error::from_raw_os_error(5));
+    cold.unreadable(refused());
+    until("a clean pass", || backend.damage().is_none());
+
+    assert!(rot(place.directory.path(), &value(100)[..16]) > 0);
+    cold.unreadable(refused());
+    until("the rot to replace the refusal", || {
+        backend.damage().is_some_and(|it| it.is_damage())
+    });
 }
 
 #[test]

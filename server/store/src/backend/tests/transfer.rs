@@ -93,11 +93,17 @@ fn an_installation_leaves_the_old_or_the_new_state_and_no_rubbish() {
         assert!(staging.is_complete());
         let left = place.directory.path().join("state-9");
         fs::create_dir_all(left.join("rubbish")).unwrap();
+        let copies = ["state-1.bak", "state-01", "state-20270105"];
+        let copies = copies.map(|name| place.directory.path().join(name));
+        copies.iter().for_each(|it| fs::create_dir(it).unwrap());
         fs::write(place.directory.path().join("CURRENT.new"), b"half").unwrap();
         drop(staging);
         drop(receiver);
         let receiver = place.open();
         assert!(!left.exists());
+        for copy in copies {
+            fs::remove_dir(copy).expect("an operator's copy stays");
+        }
         old.check(&receiver.read());
         // Switched, with a reader of the old state left.
         let reader = receiver.read();

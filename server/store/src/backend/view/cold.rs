@@ -107,7 +107,7 @@ impl ColdStore {
         self.opener.disk_bytes(&self.path)
     }
 
-    /// What could not be read of it, the first time.
+    /// The first damage that a read has met, or else the first read that the system refused.
     pub(crate) fn damage(&self) -> Option<Error> {
         self.damage.lock().clone()
     }
@@ -271,6 +271,7 @@ impl ColdStore {
     /// Remembers that something cannot be read.
     pub(crate) fn unreadable(&self, error: Error) -> Error {
         let mut damage = self.damage.lock();
+        damage.take_if(|known| error.is_damage() && !known.is_damage());
         damage.get_or_insert_with(|| error.clone());
         self.failures_count.fetch_add(1, Ordering::Relaxed);
         error
