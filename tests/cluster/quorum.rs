@@ -109,15 +109,6 @@ async fn local_calls(cluster: &Cluster, member: usize) {
             .len(),
         1
     );
-    let compare = Compare {
-        key: "k".into(),
-        ..Compare::default()
-    };
-    let compare_only = TxnRequest {
-        compare: vec![compare],
-        ..TxnRequest::default()
-    };
-    assert!(!kv.txn(compare_only).await.unwrap().into_inner().succeeded);
     let status = cluster.status(member).await.unwrap();
     assert_eq!(
         (status.leader, status.errors),
@@ -143,8 +134,16 @@ async fn local_calls(cluster: &Cluster, member: usize) {
 /// Calls that need a leader; each takes the server's request timeout, so they
 /// are made at the same time.
 async fn refused_calls(cluster: &Cluster, member: usize) {
-    let mut kv = [(); 3].map(|()| cluster.kv(member).unwrap());
-    let [reader, writer, granter] = &mut kv;
+    let mut kv = [(); 4].map(|()| cluster.kv(member).unwrap());
+    let [reader, writer, granter, comparer] = &mut kv;
+    let compare = Compare {
+        key: "k".into(),
+        ..Compare::default()
+    };
+    let compare_only = TxnRequest {
+        compare: vec![compare],
+        ..TxnRequest::default()
+    };
     let read = request_op::Request::RequestRange(range(false));
     let read = vec![RequestOp {
         request: Some(read),
@@ -164,10 +163,11 @@ async fn refused_calls(cluster: &Cluster, member: usize) {
             .message()
             .await
     };
-    let (range, put, txn, grant, renewed) = tokio::join!(
+    let (range, put, txn, compared, grant, renewed) = tokio::join!(
         reader.range(range(false)),
         writer.put(put_request("k", "w")),
         granter.txn(linearizable),
+        comparer.txn(compare_only),
         lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 10 }),
         renewed,
     );
@@ -185,6 +185,7 @@ async fn refused_calls(cluster: &Cluster, member: usize) {
         unavailable("request timed out"),
         "linearizable txn"
     );
+    assert_eq!(told(compared), unavailable("request timed out"));
     assert_eq!(told(put), deadline, "put");
     assert_eq!(told(grant), deadline, "lease grant");
     assert_eq!(told(renewed), unavailable("no leader"), "keep alive");

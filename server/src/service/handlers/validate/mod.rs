@@ -237,11 +237,12 @@ pub(crate) fn is_read_only(request: &TxnRequest) -> bool {
         .all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Every operation is a serializable range; true of a transaction without
-/// operations.
+/// Every operation is a serializable range. Comparisons have no such flag, so a caller that only
+/// compares has not asked for a stale answer, although etcd gives one.
 pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
-    let mut all = request.success.iter().chain(&request.failure);
-    all.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+    let mut all = request.success.iter().chain(&request.failure).peekable();
+    (all.peek().is_some() || request.compare.is_empty())
+        && all.all(|op| matches!(&op.request, Some(Request::RequestRange(it)) if it.serializable))
 }
 
 /// Peer URLs of one member; etcd has no limit.

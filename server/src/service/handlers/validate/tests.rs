@@ -172,9 +172,14 @@ fn parts_are_checked_like_requests_of_their_own() {
 }
 
 #[test]
-fn a_transaction_without_operations_is_serializable() {
+fn a_transaction_without_operations_is_serializable_unless_it_compares() {
     assert!(is_read_only(&TxnRequest::default()));
     assert!(is_serializable(&TxnRequest::default()));
+    let comparing = TxnRequest {
+        compare: vec![Compare::default()],
+        ..Default::default()
+    };
+    assert!(is_read_only(&comparing) && !is_serializable(&comparing));
     let nested = TxnRequest {
         success: vec![txn_op(vec![], vec![])],
         ..Default::default()
