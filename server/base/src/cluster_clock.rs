@@ -36,6 +36,10 @@ struct State {
     peers: BTreeMap<u64, Reading>,
     /// Those without a reading too.
     peers_count: usize,
+    /// Counts until the first conclusive round.
+    expected_peers_count: usize,
+    /// Those of them that have yet to join, and count as silent.
+    absent_count: usize,
     /// The cluster's time in the last round that has decided it, here or else at a peer.
     agreed: Option<Reading>,
     /// This member's clock when the last conclusive round began.
@@ -124,6 +128,11 @@ impl ClusterClock {
         Self { own, state }
     }
 
+    /// A restored member begins alone, but must not date changes before its peers could outvote it.
+    pub fn expect_peers(&self, count: usize) {
+        self.state.lock().expected_peers_count = count;
+    }
+
     /// Reads this member's stopwatch, which needs no agreed time.
     pub fn split(&self) -> Split {
         let (mut state, own) = (self.state.lock(), self.read_own());
@@ -168,7 +177,8 @@ impl ClusterClock {
     pub fn begin_round(&self, peers: &[u64]) -> Reading {
         let mut state = self.state.lock();
         state.peers.retain(|id, _| peers.contains(id));
-        state.peers_count = peers.len();
+        state.absent_count = state.expected_peers_count.saturating_sub(peers.len());
+        state.peers_count = peers.len() + state.absent_count;
         let own = self.read_own();
         state.stopwatch.lap(own.time, own.answered);
         own
@@ -202,18 +212,22 @@ impl ClusterClock {
         let backed = state.backed(own);
         // Among members of older releases, a wrong clock goes undisputed without being agreed on.
         let is_undisputed = || state.clocks(own).iter().all(|it| it.may_show(own.time));
-        let is_decided = backed.map_or_else(is_undisputed, |it| it.asked >= round.asked);
+        let is_complete = state.absent_count == 0;
+        let is_decided = match backed {
+            Some(backed) => backed.asked >= round.asked,
+            None => is_complete && is_undisputed(),
+        };
         if is_decided && turnout != Turnout::Minority {
             state.undecided_since = None;
             if let Some(Estimate { time, .. }) = backed {
                 state.agreed = Some(Reading { time, ..own });
             }
-        } else if turnout != Turnout::All
+        } else if !(turnout == Turnout::All && is_complete)
             && state.undecided_since.get_or_insert(round.asked).elapsed() < PATIENCE
         {
             return;
         }
-        state.compared = Some(round);
+        (state.compared, state.expected_peers_count) = (Some(round), 0);
     }
 
     fn read_own(&self) -> Reading {
@@ -313,6 +327,24 @@ mod tests {
             let found = (member.stamp_error(), member.clock.offset());
             assert_eq!(found, (Some(error), offset), "{own} beside {peers:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lone_member_waits_for_the_peers_that_it_expects() {
+        let [wrong, right, left] = [-HOUR, 0, HOUR].map(Member::new);
+        for member in [&wrong, &right, &left] {
+            member.clock.expect_peers(2);
+            member.round(&[]);
+            assert_eq!(member.stamp_error(), None);
+        }
+        right.round(&[Some(0)]);
+        wrong.round(&[Some(0)]);
+        assert_eq!((right.stamp_error(), wrong.stamp_error()), (Some(0), None));
+        wrong.round(&[Some(0), Some(0)]);
+        assert_eq!(wrong.stamp_error(), Some(0));
+        advance(PATIENCE).await;
+        left.round(&[]);
+        assert_eq!(left.stamp_error(), Some(HOUR));
     }
 
     #[tokio::test(start_paused = true)]

@@ -105,6 +105,9 @@ impl Plan {
         // A simulation brings its wall clock with the archive's other surroundings.
         let wall_clock = target.as_ref().map(|it| Arc::clone(&it.clock));
         let clock = ClusterClock::new(wall_clock.unwrap_or_else(|| Arc::new(unix_milliseconds)));
+        if config.extended().manages_membership {
+            clock.expect_peers(config.initial_cluster.len().saturating_sub(1));
+        }
         Self {
             peer_calls: PeerCalls {
                 clock: clock.clone(),
