@@ -5,16 +5,35 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Command;
 
 use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client_tls::{command, finish, succeed};
-use crate::support::{get, put};
+use crate::support::{get, put, revision};
 
 fn aimed_at(cluster: &Cluster, line: &str) -> Command {
     command(&format!(
         "--endpoints={} --command-timeout=60s {line}",
         cluster.urls().join(",")
     ))
+}
+
+#[tokio::test]
+async fn a_command_that_waited_for_its_lock_gets_its_keys_create_revision() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let held = put(&cluster, 0, "job/held", "").await;
+    let mut waiter = aimed_at(&cluster, "lock job -- sh -c");
+    let waiter = waiter.arg("echo $ETCD_LOCK_CREATE_REV $ETCD_LOCK_REV");
+    let waiter = waiter.spawn().unwrap();
+    let queued = wait::until("the waiter's key", wait::DEADLINE, async || {
+        (revision(&cluster, 0).await > held)
+            .then_some(())
+            .ok_or("none")
+    });
+    queued.await.unwrap();
+    succeed(&mut aimed_at(&cluster, "del job/held"));
+    let said = String::from_utf8(waiter.wait_with_output().unwrap().stdout).unwrap();
+    assert_eq!(said, format!("{} {}\n", held + 1, held + 2));
 }
 
 #[tokio::test]

@@ -104,7 +104,8 @@ async fn execute(
     let mut command = crate::program::program(words);
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
-        .env("ETCD_LOCK_REV", guard.header().revision.to_string());
+        .env("ETCD_LOCK_REV", guard.header().revision.to_string())
+        .env("ETCD_LOCK_CREATE_REV", guard.create_revision().to_string());
     // Before the spawn, so that it misses no signal.
     let signals = Stop::new()?;
     let (mut family, mut child) = Family::spawn(command).map_err(|error| {
