@@ -46,12 +46,12 @@ pub(crate) async fn run(local: &Local) {
                 || it.is_refusal()
                 || mark.is_of_etcd() && it.is_inconclusive()
         });
-        let advice = match is_needed {
-            true if mark.is_of_etcd() && !local.needs_source() => {
-                "correct that, or name the standby there if it still names a stopped etcd"
-            }
-            true => "correct that first",
-            false => "correct that, or remove the flag if that cluster is stopped for good",
+        let advice = if local.needs_source() {
+            "correct that first"
+        } else if is_needed && mark.is_of_etcd() {
+            "correct that, or name the standby there if it still names a stopped etcd"
+        } else {
+            "correct that, or remove the flag if that cluster is stopped for good"
         };
         // A follower's leader reports a source that is lost for all.
         let is_unreported = !mark.follows() || current_at > failed_at;

@@ -13,6 +13,9 @@ use crate::source::{Connection, Spool, path};
 /// The runs of revisions that the status lists.
 const LISTED_MAX: usize = 20;
 
+const UNCOMPARED: &str = ". This cluster has compacted its history of that time, so it may have \
+                          the first of those writes: compare each key before you repeat one";
+
 /// etcd's revisions, one at a time.
 pub(super) struct History {
     spool: Spool,
@@ -73,13 +76,14 @@ pub(super) async fn describe(
     after: i64,
     through: i64,
 ) -> Result<String> {
-    let mut own = Vec::new();
+    let (mut own, mut caution) = (Vec::new(), "");
     if session.mark().stray_revision == 0 {
         let end = session.revision().min(after + BATCH_REVISIONS_MAX as i64);
         // Without a way back they may be compacted, and no batch is under way.
-        own = backlog::read(&session.store, after, end)
-            .await
-            .unwrap_or_default();
+        match backlog::read(&session.store, after, end).await {
+            Ok(read) => own = read,
+            Err(_compacted) => caution = UNCOMPARED,
+        }
     }
     let (mut history, mut runs) = (History::open(session, etcd, after).await?, Vec::new());
     for number in after + 1..=through {
@@ -109,7 +113,7 @@ pub(super) async fn describe(
     Ok(format!(
         "etcd has taken writes that this cluster does not have, at its revisions {}; `etcdctl \
          watch --prefix '' -w fields --rev={first}` there shows them by ModRevision; repeat only \
-         those{doubt}",
+         those{doubt}{caution}",
         listed.join(", ")
     ))
 }
