@@ -111,6 +111,10 @@ impl Conditions {
         self.peers.lock().get(&id).is_some_and(fails)
     }
 
+    pub(crate) fn refuses_proposals(&self, id: u64) -> bool {
+        (self.peers.lock().get(&id)).is_some_and(|it| it.refuses_proposals)
+    }
+
     pub(crate) fn loses_large(&self, id: u64) -> bool {
         self.peers.lock().get(&id).is_some_and(|it| it.loses_large)
     }

@@ -332,6 +332,14 @@ impl Node {
         }
     }
 
+    /// Whether this member has failed to open a connection for its proposals to the leader. Its
+    /// reads may go on over an older one.
+    pub fn cannot_forward(&self) -> bool {
+        let shared = &self.inner.shared;
+        let leader = shared.leadership.borrow().leader;
+        leader.is_some_and(|id| shared.conditions.refuses_proposals(id))
+    }
+
     /// The round trip to the farthest voter plus one sync, both without queueing; cheap.
     pub fn commit_delay(&self) -> Duration {
         self.inner.shared.conditions.delay()

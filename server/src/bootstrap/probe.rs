@@ -54,6 +54,9 @@ impl Probe for ServerProbe {
             if super::voters::lacks_vote(&self.context) {
                 return Err("this member does not count for the quorum".to_owned());
             }
+            if self.context.node.cannot_forward() {
+                return Err("this member cannot pass writes on to the leader".to_owned());
+            }
             match self.context.serves_clients.load(Ordering::Acquire) {
                 true => Ok(()),
                 false => Err("clients are not served yet".to_owned()),
