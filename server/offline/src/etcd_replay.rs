@@ -60,7 +60,7 @@ fn apply(
     log: &EtcdLog,
     entry: &TailEntry,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let Some(command) = translate(log.request(entry)?, PLACE.term)? else {
+    let Some(command) = translate(log.request(entry)?, PLACE.term, &replay.auth)? else {
         return Ok(());
     };
     match replay.apply(&command)? {

@@ -20,7 +20,7 @@ use quoin_proto::{
     quoinpb::{LeaseCheckpoints, command::Request},
 };
 use quoin_state::{
-    auth::{self, Action, Identity},
+    auth::{self, Action, AuthStore, Identity},
     proposal::{ApplyError, Envelope, nesting::DeepTxn},
 };
 use quoin_store::etcd_file::FIELDS_WITHOUT_EFFECT;
@@ -37,10 +37,18 @@ pub(crate) enum Unfaithful {
     Password,
     #[error("quoin refuses it ({0}), and etcd may not have")]
     Refused(ApplyError),
+    #[error("it has a range that ends before its key, which etcd may permit differently")]
+    InvertedRange,
+    #[error("it grants a range again, which etcd may have added instead of replacing it")]
+    Regrant,
 }
 
 /// The command for an encoded request in an entry of `term`; `None` if it changes nothing.
-pub(crate) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope>, Unfaithful> {
+pub(crate) fn translate(
+    mut encoded: Bytes,
+    term: u64,
+    auth: &AuthStore,
+) -> Result<Option<Envelope>, Unfaithful> {
     let (mut header, mut found) = (Header::default(), None);
     while encoded.has_remaining() {
         let (field, wire_type) = encoding::decode_key(&mut encoded)?;
@@ -60,7 +68,7 @@ pub(crate) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope
         user: header.user.into(),
         revision: header.auth_revision,
     };
-    let command = |(field, body)| command(field, body, caller, header.request_id, term);
+    let command = |(field, body)| command(field, body, caller, header.request_id, term, auth);
     Ok(found.map(command).transpose()?.flatten())
 }
 
@@ -70,6 +78,7 @@ fn command(
     mut caller: Identity,
     request_id: u64,
     term: u64,
+    auth: &AuthStore,
 ) -> Result<Option<Envelope>, Unfaithful> {
     let request = match field {
         4 => Request::Put(Message::decode(body)?),
@@ -90,9 +99,20 @@ fn command(
         _ if FIELDS_WITHOUT_EFFECT.contains(&field) => return Ok(None),
         _ => {
             let action = action(field, body, request_id)?;
+            if let Action::RoleGrantPermission(grant) = &action
+                && let Some(new) = &grant.perm
+                && auth.state().is_regrant_in_doubt(&grant.name, new)
+            {
+                return Err(Unfaithful::Regrant);
+            }
             return Ok(Some(Envelope::auth(Some(&caller), action)));
         }
     };
+    if matches!(&request, Request::Txn(txn) if has_inverted_range(txn))
+        && auth.check_root(Some(&caller)).is_err()
+    {
+        return Err(Unfaithful::InvertedRange);
+    }
     // etcd checks who may compact, raise alarms and use leases before it logs the request.
     Ok(Some(match request {
         Request::Compaction(_) | Request::Alarm(_) => Envelope::internal(request),
@@ -179,6 +199,21 @@ fn has_newer_checks(txn: &TxnRequest) -> bool {
     })
 }
 
+/// Such a range has no keys, but its permission decides on the transaction's other writes.
+fn has_inverted_range(txn: &TxnRequest) -> bool {
+    let is_inverted = |key: &[u8], end: &[u8]| !matches!(end, [] | [0]) && end <= key;
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    (txn.compare.iter()).any(|it| is_inverted(&it.key, &it.range_end))
+        || operations.any(|operation| match &operation.request {
+            Some(request_op::Request::RequestRange(it)) => is_inverted(&it.key, &it.range_end),
+            Some(request_op::Request::RequestDeleteRange(it)) => {
+                is_inverted(&it.key, &it.range_end)
+            }
+            Some(request_op::Request::RequestTxn(nested)) => has_inverted_range(nested),
+            _ => false,
+        })
+}
+
 #[derive(Message)]
 struct Header {
     #[prost(uint64, tag = "1")]
@@ -199,14 +234,14 @@ const USER_WITHOUT_ROLES: &str = "\0anonymous";
 
 #[cfg(test)]
 mod tests {
-    use quoin_proto::etcdserverpb::{PutRequest, RequestOp};
+    use quoin_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
 
     use super::*;
 
     fn translated(field: u32, body: &impl Message) -> Result<Option<Envelope>, Unfaithful> {
         let mut encoded = Vec::new();
         encoding::message::encode(field, body, &mut encoded);
-        translate(encoded.into(), 1)
+        translate(encoded.into(), 1, &AuthStore::default())
     }
 
     #[test]
@@ -219,7 +254,11 @@ mod tests {
         assert!(matches!(translated(1100, &add), Err(Unfaithful::Password)));
         assert!(matches!(translated(12, &add), Err(Unfaithful::Unknown(12))));
         assert!(matches!(translated(1012, &add), Ok(None)));
-        let cut_off = translate(Bytes::from_static(&[4 << 3 | 2, 9, 0]), 1);
+        let cut_off = translate(
+            Bytes::from_static(&[4 << 3 | 2, 9, 0]),
+            1,
+            &AuthStore::default(),
+        );
         assert!(matches!(cut_off, Err(Unfaithful::Malformed(_))));
     }
 
@@ -228,6 +267,32 @@ mod tests {
         let hash = |request_id| password_hash("secret", "", request_id).unwrap();
         let first = hash(1);
         assert!(first == hash(1) && first != hash(2));
+    }
+
+    #[test]
+    fn an_inverted_range_is_found_in_a_nested_transaction() {
+        let holding = |request| TxnRequest {
+            failure: vec![RequestOp {
+                request: Some(request),
+            }],
+            ..TxnRequest::default()
+        };
+        for (end, is_inverted) in [
+            ("a", true),
+            ("m", true),
+            ("z", false),
+            ("\0", false),
+            ("", false),
+        ] {
+            let inner = holding(request_op::Request::RequestRange(RangeRequest {
+                key: "m".into(),
+                range_end: end.into(),
+                ..RangeRequest::default()
+            }));
+            let outer = holding(request_op::Request::RequestTxn(inner));
+            assert_eq!(has_inverted_range(&outer), is_inverted, "{end:?}");
+            assert!(translated(6, &outer).is_ok(), "nobody needs a permission");
+        }
     }
 
     #[test]

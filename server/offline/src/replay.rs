@@ -6,6 +6,7 @@ use futures_util::FutureExt as _;
 use prost::Message as _;
 use quoin_raft::{Committed, EntryPool, LogId, Payload, StateMachine as _};
 use quoin_state::apply::Applier;
+use quoin_state::auth::AuthStore;
 use quoin_state::proposal::{Envelope, Registry, Reply, frame::FrameBuilder};
 use quoin_store::{backend::Backend, mvcc::Store};
 use tokio::{sync::oneshot, task::unconstrained};
@@ -16,6 +17,7 @@ use crate::{Founder, OfflineError, etcd::PLACE, state::applier};
 pub(crate) struct Replay {
     pub(crate) backend: Backend,
     pub(crate) store: Store,
+    pub(crate) auth: AuthStore,
     applier: Applier,
     registry: Registry,
     pool: EntryPool,
@@ -31,11 +33,12 @@ impl Replay {
         path: &Path,
     ) -> Result<Self, OfflineError> {
         let store = Store::open(backend.clone()).map_err(OfflineError::state(path))?;
-        let (applier, _, registry) =
+        let (applier, state, registry) =
             applier(&backend, &store, founder.owner()).map_err(OfflineError::state(path))?;
         Ok(Self {
             backend,
             store,
+            auth: state.auth,
             applier,
             registry,
             pool: EntryPool::new(quoin_raft::Metrics::shared()),

@@ -328,6 +328,18 @@ impl State {
         }])
     }
 
+    /// Whether the role has the range of `new` beside another with the same start. etcd looks only
+    /// at the first of those, so its grant may add a permission where Quoin's replaces one.
+    #[doc(hidden)]
+    pub fn is_regrant_in_doubt(&self, role: &str, new: &Permission) -> bool {
+        let held = self
+            .role(role)
+            .into_iter()
+            .flat_map(|it| &it.key_permission);
+        let alike = Vec::from_iter(held.filter(|it| it.key == new.key));
+        alike.len() > 1 && alike.iter().any(|it| it.range_end == new.range_end)
+    }
+
     /// All user names in byte order, for root.
     pub fn user_names(&self, caller: Caller<'_>) -> Result<Vec<String>, Error> {
         self.check_root(caller)?;

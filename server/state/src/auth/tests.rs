@@ -142,6 +142,14 @@ fn a_lease_is_checked_once_per_interval_and_a_key_between_intervals_is_found() {
 }
 
 #[test]
+fn only_a_range_that_shares_its_start_is_in_doubt_when_granted_again() {
+    let store = enabled([write("a", ""), write("a", "b"), write("c", "d")]);
+    let is_in_doubt = |key, end| store.state().is_regrant_in_doubt("alice", &write(key, end));
+    assert!(is_in_doubt("a", "b") && is_in_doubt("a", ""));
+    assert!(!is_in_doubt("a", "c") && !is_in_doubt("c", "d"));
+}
+
+#[test]
 fn deleting_a_role_takes_its_permissions_and_makes_identities_stale() {
     let store = enabled([write("a", "")]);
     let check = |identity| store.check(Some(identity), [Access::write(b"a", b"")]);
