@@ -58,6 +58,10 @@ pub const SOURCES_KEY: &str = "quoin-sources";
 #[doc(hidden)]
 pub const NAMELESS_SOURCE: &str = "- 0.0.0";
 
+/// In the refusal of a time before all marks, if the cluster may have served by then all the same.
+#[doc(hidden)]
+pub const FIRST_MARKS_LOST: &str = "a leader was lost before it could date the first changes";
+
 /// The metadata key under which a reply to `Maintenance.Status` repeats the member's metrics of its
 /// quota and volumes, as `name=value` separated by spaces. Its port may serve no `/metrics`.
 pub const SPACE_KEY: &str = "quoin-space";

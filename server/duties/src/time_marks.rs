@@ -142,7 +142,8 @@ async fn mark(replica: &Replica) -> TaskResult {
         }
         let revision = |it: Sample| Some(it.position?.revision);
         let is_held = |last: &i64| undated.iter().any(|it| revision(it.0) > Some(*last));
-        notice.update(revision(marked).filter(is_held)).await;
+        let last = revision(marked).unwrap_or(HeldMarks::BEFORE_FIRST);
+        notice.update(Some(last).filter(is_held)).await;
         tokio::time::sleep(INTERVAL).await;
     }
 }

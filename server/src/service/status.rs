@@ -563,10 +563,13 @@ pub(crate) fn undated_time(revisions: quoin_base::wall_time::Ambiguous<i64>) -> 
 }
 
 /// A time before the `oldest` time mark.
-pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
-    let known = oldest.map_or("there is none yet".to_owned(), |it| {
+pub(crate) fn unmarked_time(oldest: Option<i64>, has_lost_first: bool) -> Status {
+    let mut known = oldest.map_or("there is none yet".to_owned(), |it| {
         format!("the oldest is of {}", utc(it))
     });
+    if has_lost_first {
+        known = format!("{known}, and {}", quoin_proto::FIRST_MARKS_LOST);
+    }
     Reason::NoTimeMark.attach(Status::out_of_range(format!(
         "quoin: no time mark is that old, {known}; give a revision"
     )))

@@ -7,6 +7,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
 use super::{clock::now, fixture::Site};
+use crate::managed::MANAGED;
 use crate::status_cli::wait_status;
 use crate::support::{CALM, put};
 use crate::wrong_marks::marked;
@@ -199,4 +200,26 @@ async fn an_age_is_refused_while_the_callers_clock_differs_from_the_clusters() {
         site.says(line, 1, "this machine's clock shows");
     }
     site.run("diff k --from=2", 0);
+}
+
+#[tokio::test]
+async fn the_slow_clock_of_a_recovered_member_does_not_date_its_state() {
+    let mut site = Site::start(Options::new(3).interposed().flags([MANAGED])).await;
+    let mut record = Record::default();
+    record.write(&site).await;
+    record.write(&site).await;
+    site.cluster.kill_all().unwrap();
+    for position in 0..3 {
+        let data = &site.cluster.member(position).unwrap().data;
+        std::fs::rename(data, site.path(&format!("old{position}"))).unwrap();
+    }
+    let member = site.cluster.founding_flags(0).unwrap()[..3].join(" ");
+    site.run(&format!("recover --apply old0 old1 old2 {member}"), 0);
+    shift(&site, 0, -10);
+    crate::managed::start(&mut site.cluster, &[0, 1, 2]).await;
+    let revision = put(&site.cluster, 0, "key", "new").await;
+    marked(&site.cluster, 1, || now() - 10, |it| it == revision).await;
+    let time = DateTime::from_timestamp_millis(record.0[0].0).unwrap();
+    let line = format!("get key --at={}", time.to_rfc3339());
+    site.run_at(&site.cluster.url(1), &line, 1);
 }

@@ -8,6 +8,7 @@ use quoin_tests::{moving, wait};
 use super::clock::marked_time;
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, production};
+use crate::managed::{MANAGED, start};
 use crate::support::{get, put};
 
 /// Production has a write that it will not upload. Also returns a revert to a time after that.
@@ -190,4 +191,50 @@ async fn a_revision_from_before_the_archive_is_left_to_the_cluster() {
     site.says(diff, 1, "own revision 2, leave out --archive");
     site.run("compaction 3", 0);
     assert!(!site.run(diff, 1).1.contains("leave out"));
+}
+
+/// Replaces production by a restore that has no archive. Also returns a time within the outage.
+async fn restored_without_archive(options: Options) -> (Site, Cluster, String) {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let outage = chrono::Utc::now().to_rfc3339();
+    let mut new = Cluster::prepare(options).unwrap();
+    let member = new.founding_flags(0).unwrap()[..3].join(" ");
+    let alone = format!("--initial-cluster=m0={}", new.member(0).unwrap().peer_url());
+    site.run(
+        &format!("snapshot restore archive {member} {alone} {BUMP}"),
+        0,
+    );
+    start(&mut new, &[0]).await;
+    (site, new, outage)
+}
+
+#[tokio::test]
+async fn the_clusters_own_writes_before_its_first_base_do_not_hide_the_outage() {
+    let (site, mut new, outage) = restored_without_archive(Options::new(1)).await;
+    let own = put(&new, 0, "who", "new").await;
+    new.terminate(0).await.unwrap();
+    new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
+    start(&mut new, &[0]).await;
+    wait_gauge(&new, "revision", |it| it >= own).await;
+    let revert = format!("revert who --archive=archive --yes --to={outage}");
+    let (_, told) = site.run_at(&new.url(0), &revert, 0);
+    assert!(!told.contains("those that survived"), "{told}");
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "production");
+}
+
+#[tokio::test]
+async fn a_cluster_that_lost_its_first_marks_does_not_take_its_sources_state() {
+    let (site, mut new, _) = restored_without_archive(Options::new(3).flags([MANAGED])).await;
+    put(&new, 0, "who", "early").await;
+    // No call shows the leader's notice, which follows within two seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    let time = chrono::Utc::now().to_rfc3339();
+    new.kill(0).unwrap();
+    start(&mut new, &[0, 1, 2]).await;
+    put(&new, 0, "who", "new").await;
+    marked_time(&new).await;
+    let revert = format!("revert who --archive=archive --yes --to={time}");
+    site.run_at(&new.url(0), &revert, 1);
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "new");
 }

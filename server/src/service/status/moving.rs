@@ -142,7 +142,7 @@ mod tests {
                 "",
             ),
             (
-                super::super::unmarked_time(None),
+                super::super::unmarked_time(None, false),
                 Reason::NoTimeMark,
                 "no time mark",
                 "",

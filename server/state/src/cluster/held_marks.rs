@@ -19,6 +19,9 @@ pub struct HeldMarks {
 }
 
 impl HeldMarks {
+    /// The revision of a notice in a cluster without marks, which is that of an empty store.
+    pub const BEFORE_FIRST: i64 = 1;
+
     /// The attributes which say that the changes after `revision` have no marks yet.
     pub fn begin(self, revision: i64) -> MemberAttributes {
         MemberAttributes {
@@ -50,6 +53,12 @@ impl Cluster {
         HeldMarks {
             slot: slot.unwrap_or(SLOTS.start),
         }
+    }
+
+    /// Whether the cluster may have served for long before its first mark.
+    pub fn has_lost_first_marks(&self) -> bool {
+        let state = self.state.read();
+        (SLOTS.into_iter()).any(|slot| state.held_after(slot) == Some(HeldMarks::BEFORE_FIRST))
     }
 
     /// The revisions that `time` may mean, if `mark` is the last before it in `timeline`, and the

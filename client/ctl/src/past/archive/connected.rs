@@ -1,5 +1,7 @@
 //! Finds the place of the connected cluster among an archive's timelines.
 
+use quoin_base::wall_time::MARKS_AGE_MAX;
+use quoin_client::proto::FIRST_MARKS_LOST;
 use quoin_client::proto::etcdserverpb::ResponseHeader;
 use quoin_client::proto::quoinapipb::{AncestryRequest, HistoryPoint, Relation, RevisionAtRequest};
 use quoin_client::{Client, Error, ServerErrorKind};
@@ -132,4 +134,20 @@ pub(super) async fn revision_in_cluster(
         },
         Target::Latest | Target::Position(_) => Ok(None),
     }
+}
+
+/// Whether the lack of a mark for `time` shows that the cluster had not begun by then.
+pub(super) async fn marks_reach(client: &Client, time: i64) -> Result<bool, Error> {
+    let age = chrono::Utc::now().timestamp_millis().saturating_sub(time);
+    let is_lost = match client.revision_at(RevisionAtRequest { time }).await {
+        Ok(_) => false,
+        Err(Error::Server(refusal))
+            if refusal.code == Code::Unimplemented
+                || refusal.kind == ServerErrorKind::NoTimeMark =>
+        {
+            refusal.message.contains(FIRST_MARKS_LOST)
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(age < MARKS_AGE_MAX && !is_lost)
 }

@@ -5,11 +5,10 @@
 //! the fork on, a copy may have served. Then only the connected cluster's marks can tell, and only
 //! about itself.
 
-use quoin_base::wall_time::MARKS_AGE_MAX;
 use quoin_client::Error;
 use quoin_offline::archive::{Catalog, Inheritance, REVISION_BUMP, Target};
 
-use super::connected::{Place, revision_in_cluster};
+use super::connected::{Place, marks_reach, revision_in_cluster};
 use super::descent::Descent;
 use super::point::{describe_end, is_after_end};
 use crate::failure::{Failure, STATUS_ERROR};
@@ -49,8 +48,7 @@ impl<'a> Dating<'a> {
         };
         let forks = [catalog.kept, noted.and_then(Inheritance::last_revision)];
         let fork = forks.into_iter().flatten().min();
-        let age = chrono::Utc::now().timestamp_millis().saturating_sub(time);
-        let has_marks = age < MARKS_AGE_MAX;
+        let has_marks = marks_reach(descent.client, time).await?;
         // The clusters in between have added nothing but bumps.
         let received = descent.sources.first().and_then(Inheritance::last_revision);
         let added = received.zip(fork).map(|(received, fork)| received - fork);

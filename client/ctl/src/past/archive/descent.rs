@@ -5,7 +5,7 @@
 
 use quoin_client::proto::quoinapipb::{HistoryPoint, Relation};
 use quoin_client::{Client, Error};
-use quoin_offline::archive::{Catalog, Inheritance, REVISION_BUMP, Target, Wanted};
+use quoin_offline::archive::{Catalog, Inheritance, REVISION_BUMP, Sequel, Target, Wanted};
 use tonic::Code;
 
 use super::connected::{Place, relation_of, revision_in_cluster};
@@ -49,6 +49,20 @@ impl<'a> Descent<'a> {
     /// The timeline that the cluster writes.
     pub(super) fn own(&self) -> Option<&Catalog> {
         self.catalogs.iter().find(|it| self.place.writes(it))
+    }
+
+    /// `catalog`, without a sequel that only the cluster's own first writes have made.
+    pub(super) fn view_of(&self, catalog: &Catalog) -> Catalog {
+        let is_copied_whole = |source: &Inheritance| {
+            source.timeline == catalog.id()
+                && source.last_revision() == Some(catalog.end().revision)
+        };
+        let mut viewed = catalog.clone();
+        let is_own = |it: &mut Sequel| self.own().is_some_and(|own| own.id() == it.timeline);
+        if self.sources.first().is_some_and(is_copied_whole) {
+            viewed.sequel.take_if(is_own);
+        }
+        viewed
     }
 
     /// Whether the archive has the timeline `id`.

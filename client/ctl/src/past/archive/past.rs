@@ -202,6 +202,7 @@ impl ArchivedPast {
     ) -> Result<(Point, Pairs), Failure> {
         let descent =
             Descent::new(client, &self.place, &self.catalogs, self.cluster.revision).await?;
+        let catalog = &descent.view_of(catalog);
         let dating = match target {
             Target::Time(time) => Some(Dating::new(&descent, catalog, time).await?),
             _ => None,

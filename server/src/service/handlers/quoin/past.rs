@@ -201,7 +201,9 @@ impl QuoinService {
             _ => marked?,
         };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);
-        let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
+        let mark = mark.ok_or_else(|| {
+            status::unmarked_time(oldest(), context.cluster.has_lost_first_marks())
+        })?;
         if let Some(revisions) = context.cluster.undated(&timeline, mark, time) {
             return Err(status::undated_time(revisions));
         }
