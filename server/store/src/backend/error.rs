@@ -163,6 +163,9 @@ pub enum Error {
     Closed,
 }
 
+/// Begins the reason of an [`Error::Corrupt`] that is the system's answer to a read.
+pub(super) const READ_FAILED: &str = "the read failed: ";
+
 /// Whether the system says that there is no room.
 pub fn is_full(kind: std::io::ErrorKind) -> bool {
     use std::io::ErrorKind::{QuotaExceeded, StorageFull};
@@ -218,6 +221,13 @@ impl Error {
                 .is_none_or(|error| matches!(error.kind(), InvalidData | UnexpectedEof)),
             _ => false,
         }
+    }
+
+    /// Whether another attempt may read what this one could not. A failed read of the block file
+    /// counts as damage all the same, because it is how a bad sector shows.
+    pub(super) fn may_pass(&self) -> bool {
+        !self.is_damage()
+            || matches!(self, Self::Corrupt { reason, .. } if reason.starts_with(READ_FAILED))
     }
 
     /// Like [`Self::is_damage`], but only if the engine says so: a newer format is none.

@@ -8,8 +8,8 @@
 //!
 //! The first damage is recorded in the cold store, as by a failed read, and ends
 //! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
-//! whose content is known, is repaired here. A read that the system refused proves
-//! no damage, so the scrub goes on after one, and a clean pass clears the record.
+//! whose content is known, is repaired here. A read that the system refused may
+//! succeed later, so the scrub goes on after one, and a clean pass clears the record.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl Checkpointer {
         let cold = self.cold.clone().filter(|_| self.is_on_disk());
         // A pass reopens sled, which stops the member if the disk still fails.
         let may_retry = self.shared.config.engine != EngineKind::Sled;
-        let is_open = |error: Error| may_retry && !error.is_damage();
+        let is_open = |error: Error| may_retry && error.may_pass();
         let Some(cold) = cold.filter(|cold| cold.damage().is_none_or(is_open)) else {
             self.scrub.rest(interval.min(FIRST_PAUSE));
             return Ok(());
@@ -158,7 +158,7 @@ impl Checkpointer {
                 let path = cold.path().display();
                 tracing::error!(%path, error = error_chain(&error), "scrub found damaged data");
                 // A disk that keeps refusing may hold the last copy, so it is spared.
-                let is_lasting = cold.damage().is_some() && !error.is_damage();
+                let is_lasting = cold.damage().is_some() && error.may_pass();
                 let pause_max = if is_lasting { interval } else { FIRST_PAUSE };
                 self.scrub.rest(interval.min(pause_max));
                 // After a checksum error sled refuses every call until it is reopened.

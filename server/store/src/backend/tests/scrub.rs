@@ -104,6 +104,9 @@ fn a_clean_pass_clears_a_refused_read_but_not_rot() {
     let refused = || Error::engine("redb", "read")(io::Error::from_raw_os_error(5));
     cold.unreadable(refused());
     until("a clean pass", || backend.damage().is_none());
+    let bad_sector = cold.damaged_file(1, &io::Error::from_raw_os_error(5));
+    assert!(bad_sector.is_proven_damage());
+    until("another", || backend.damage().is_none());
 
     assert!(rot(place.directory.path(), &value(100)[..16]) > 0);
     cold.unreadable(refused());

@@ -17,7 +17,7 @@ use super::block_cache::BlockCache;
 use super::block_file::BlockFile;
 use crate::backend::engine::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use crate::backend::engine::{Change, Engine, EngineTable, OpenEngine, RowKey};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, READ_FAILED};
 use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, KeyRow};
 use crate::backend::format::version::StateVersion;
 
@@ -168,12 +168,17 @@ impl ColdStore {
         move |error| Error::io(operation, self.path.join(BLOCK_FILE))(error)
     }
 
-    pub(super) fn damaged_file(&self, key: impl ToString, error: &io::Error) -> Error {
+    pub(crate) fn damaged_file(&self, key: impl ToString, error: &io::Error) -> Error {
         self.unreadable(Error::Corrupt {
             path: self.path.join(BLOCK_FILE),
             table: EngineTable::Block.name(),
             key: key.to_string(),
-            reason: error.to_string(),
+            reason: match error.raw_os_error() {
+                Some(_) if error.kind() != io::ErrorKind::NotFound => {
+                    format!("{READ_FAILED}{error}")
+                }
+                _ => error.to_string(),
+            },
         })
     }
 
@@ -271,7 +276,7 @@ impl ColdStore {
     /// Remembers that something cannot be read.
     pub(crate) fn unreadable(&self, error: Error) -> Error {
         let mut damage = self.damage.lock();
-        damage.take_if(|known| error.is_damage() && !known.is_damage());
+        damage.take_if(|known| known.may_pass() && !error.may_pass());
         damage.get_or_insert_with(|| error.clone());
         self.failures_count.fetch_add(1, Ordering::Relaxed);
         error
