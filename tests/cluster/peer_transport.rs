@@ -1,15 +1,17 @@
 //! Members that reach each other over TLS and over unix sockets.
 
-use quoin_proto::etcdserverpb::{MemberAddRequest, MemberUpdateRequest};
+use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quoin_proto::etcdserverpb::{MemberAddRequest, MemberUpdateRequest, MoveLeaderRequest};
 use quoin_tests::{
     certificates::{Authority, Issued, Profile},
     cluster::{Cluster, Options},
-    wait,
+    http, wait,
     workload::{self, Load},
 };
 use tokio::net::TcpStream;
 
-use crate::support::{assert_members_agree, get, put};
+use crate::status_cli::wait_status;
+use crate::support::{CALM, assert_members_agree, get, put};
 
 /// A member's peer URL with another scheme.
 fn url(cluster: &Cluster, member: usize, scheme: &str) -> String {
@@ -299,4 +301,48 @@ async fn members_found_and_join_a_cluster_over_unix_sockets() {
     }
     cluster.terminate(2).await.unwrap();
     assert!(folder.path().join("1").exists() && !folder.path().join("2").exists());
+}
+
+/// Open connections outlive the names of their sockets, but no new one can be made.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_follower_that_could_not_pass_writes_on_is_not_healthy() {
+    let folder = tempfile::tempdir().unwrap();
+    let (sockets, hidden) = (folder.path().join("sockets"), folder.path().join("hidden"));
+    std::fs::create_dir(&sockets).unwrap();
+    let urls = [0, 1, 2].map(|member| format!("unix://{}/{member}", sockets.display()));
+    let mut cluster = Cluster::prepare(Options::new(3).flags([CALM[0]])).unwrap();
+    for (member, url) in urls.iter().enumerate() {
+        let [m0, m1, m2] = &urls;
+        let flags = [
+            format!("--listen-peer-urls={url}"),
+            format!("--initial-advertise-peer-urls={url}"),
+            format!("--initial-cluster=m0={m0},m1={m1},m2={m2}"),
+        ];
+        (cluster.set_flags(member, &flags.each_ref().map(String::as_str))).unwrap();
+    }
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let old = cluster.wait_leader().await.unwrap();
+    let (leader, follower) = ((old + 1) % 3, (old + 2) % 3);
+    // This ends any connection for writes from a first election that the member has won.
+    restart(&mut cluster, leader).await;
+    wait_status(&cluster, "", 0, &[]).await;
+    let header = cluster.status(leader).await.unwrap().header;
+    let target_id = header.unwrap().member_id;
+    std::fs::rename(&sockets, &hidden).unwrap();
+    let mut maintenance = MaintenanceClient::new(cluster.channel(old).unwrap());
+    let moved = maintenance.move_leader(MoveLeaderRequest { target_id });
+    moved.await.unwrap();
+    let port = cluster.member(follower).unwrap().client_port;
+    let wait_health = async |text: &str| {
+        let found = wait::until(text, wait::DEADLINE, async || {
+            let (_, health) = http::get(port, "/health").await.unwrap();
+            health.contains(text).then_some(()).ok_or(health)
+        });
+        found.await.unwrap();
+    };
+    wait_health("cannot pass writes on").await;
+    std::fs::rename(&hidden, &sockets).unwrap();
+    wait_health("true").await;
+    put(&cluster, follower, "k", "v").await;
 }

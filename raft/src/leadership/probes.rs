@@ -90,12 +90,17 @@ async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String
         let pause = core.config.election_timeout;
         if result.is_ok() {
             let conditions = &core.shared.conditions;
-            if trips.min() >= Some(FAR) || conditions.is_unreachable(peer) {
+            // An idle follower would otherwise pass for healthy until its first write has failed.
+            let is_leader = core.shared.leadership.borrow().leader == Some(peer);
+            if is_leader || trips.min() >= Some(FAR) || conditions.is_unreachable(peer) {
                 let bulk = core.peers.link(peer, Class::Bulk, &urls);
                 if !bulk.is_connected() {
                     let _ = TypeConfig::timeout(pause, bulk.ping()).await;
                 }
-                conditions.update(peer, |it| it.refuses_proposals &= !bulk.is_connected());
+                conditions.update(peer, |it| {
+                    it.refuses_proposals =
+                        (is_leader || it.refuses_proposals) && !bulk.is_connected();
+                });
             }
             TypeConfig::sleep(PAUSE_MIN).await;
             let _ = TypeConfig::timeout(pause, link.disconnected()).await;

@@ -47,15 +47,15 @@ impl Probe for ServerProbe {
     fn linearizable_read(&self) -> ProbeFuture<'_> {
         Box::pin(async {
             self.context.stalls.check(&Part::ALL)?;
+            if self.context.node.cannot_forward() {
+                return Err("this member cannot pass writes on to the leader".to_owned());
+            }
             let read = self.context.check_ready().await;
             read.map_err(|status| status.message().to_owned())?;
             let checked = self.context.check_may_serve();
             checked.map_err(|status| status.message().to_owned())?;
             if super::voters::lacks_vote(&self.context) {
                 return Err("this member does not count for the quorum".to_owned());
-            }
-            if self.context.node.cannot_forward() {
-                return Err("this member cannot pass writes on to the leader".to_owned());
             }
             match self.context.serves_clients.load(Ordering::Acquire) {
                 true => Ok(()),
