@@ -13,6 +13,7 @@ use quoin_store::etcd_file::{Changes, Import, ImportError};
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
+    etcd_agreement::doubt,
     etcd_member::EtcdMember,
     verdict::{Electorate, Gap, Witnesses},
 };
@@ -131,7 +132,8 @@ impl EtcdPlan {
     /// # Errors
     /// Why that cannot be proven.
     pub fn proof(&self) -> Result<String, String> {
-        prove(&self.chosen, &self.others)
+        let proof = prove(&self.chosen, &self.others)?;
+        doubt(&self.chosen, &self.others).map_or(Ok(proof), Err)
     }
 
     /// Makes the data directory of `founder` from the freshest source, proven or not; returns

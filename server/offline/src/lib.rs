@@ -28,6 +28,7 @@ mod directory_lock;
 mod dispute;
 mod error;
 mod etcd;
+mod etcd_agreement;
 mod etcd_member;
 mod etcd_plan;
 mod etcd_replay;

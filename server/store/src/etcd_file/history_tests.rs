@@ -180,6 +180,27 @@ fn a_snapshot_whose_store_is_ahead_of_its_voters_hides_no_change() {
 }
 
 #[test]
+fn different_committed_requests_of_one_term_conflict() {
+    let log = |requests: &[(u64, &'static str)]| {
+        let entries = requests.iter().map(|&(index, data)| {
+            let entry = Entry {
+                kind: 0,
+                term: 2,
+                index,
+                data: data.into(),
+            };
+            (RECORD_ENTRY, entry.encode_to_vec())
+        });
+        let records = founded(&[]).into_iter().chain(entries).collect();
+        read(records, &database(5, 5, None)).log
+    };
+    let one = log(&[(4, "a"), (5, "b"), (6, "c")]);
+    assert_eq!(one.conflict_with(&log(&[(4, "x"), (5, "b")])), Some(4));
+    let overruled = log(&[(4, "x"), (5, "y"), (4, "a"), (5, "b"), (6, "uncommitted")]);
+    assert_eq!(one.conflict_with(&overruled), None);
+}
+
+#[test]
 fn a_forced_change_conflicts_with_the_entry_that_it_displaced() {
     let log = |last: Option<Record>| {
         let records = founded(&[]).into_iter().chain(last).collect();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use quoin_base::revision::Revision;
 use quoin_proto::authpb::{Role, User};
-use quoin_proto::etcdserverpb::AlarmMember;
+use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quoin_proto::quoinpb::LeaseRecord;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -60,6 +60,15 @@ pub struct Import {
 }
 
 impl Import {
+    /// The ids that have the alarm CORRUPT.
+    pub fn corrupt_member_ids(&self) -> impl Iterator<Item = u64> {
+        let rows = self.rows.iter().filter(|it| it.0 == Table::Alarm);
+        let alarms = rows.filter_map(|it| AlarmMember::decode(it.1.clone()).ok());
+        alarms
+            .filter(|it| it.alarm() == AlarmType::Corrupt)
+            .map(|it| it.member_id)
+    }
+
     /// Reads everything but the history, which may be large.
     ///
     /// # Errors

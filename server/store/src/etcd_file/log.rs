@@ -43,6 +43,8 @@ pub struct EtcdLog {
     gapless_after: u64,
     /// The changes of members and the v2 requests that were read, ascending.
     history: Vec<TailEntry>,
+    /// The checksums of the last entries that were read, up to `last_index`.
+    checksums: Vec<u32>,
     /// The records of snapshots, in the order of the log.
     marks: Vec<SnapshotMark>,
     segments: Vec<File>,
@@ -110,6 +112,7 @@ impl EtcdLog {
             founders_count: 0,
             gapless_after: 0,
             history: Vec::new(),
+            checksums: Vec::new(),
             marks: Vec::new(),
             segments: Vec::new(),
         }
@@ -127,6 +130,7 @@ impl EtcdLog {
             self.last_index = index;
             self.gapless_after = index;
             self.terms.clear();
+            self.checksums.clear();
         }
     }
 
@@ -167,6 +171,8 @@ impl EtcdLog {
         if self.terms.last().is_none_or(|first| first.term != term) {
             self.terms.push(Applied { index, term });
         }
+        let overruled_count = usize::try_from(self.last_index - previous).unwrap_or(usize::MAX);
+        (self.checksums).truncate(self.checksums.len().saturating_sub(overruled_count));
         self.last_index = index;
         let kind = match entry.kind {
             ENTRY_REQUEST => kind_of_request(&entry.data),
@@ -181,6 +187,7 @@ impl EtcdLog {
             place,
             checksum: crc32c::crc32c(&entry.data),
         };
+        self.checksums.push(noted.checksum);
         if !noted.is_request || kind == Kind::V2 {
             self.history.push(noted.clone());
         }
@@ -213,6 +220,7 @@ impl EtcdLog {
             }
             self.tail.clear();
             self.history.clear();
+            self.checksums.clear();
             self.gapless_after = index;
             self.terms = vec![Applied { index, term }];
             self.last_index = index;
@@ -284,7 +292,19 @@ impl EtcdLog {
         let change = self.history_after(first).find(differs);
         let terms = self.term_at(committed).zip(other.term_at(committed));
         let by_term = terms.filter(|(own, other)| own != other).map(|_| committed);
-        change.map(|entry| entry.index).or(by_term)
+        // A member that was founded anew on an empty volume can elect a second leader in a term.
+        let founded = self.founders_count.max(other.founders_count);
+        let by_data = (founded + 1..=committed.min(self.last_index).min(other.last_index))
+            .rev()
+            .map_while(|index| Some((index, self.checksum_at(index)?, other.checksum_at(index)?)))
+            .filter(|(_, own, other)| own != other);
+        let by_data = by_data.last().map(|(index, ..)| index);
+        change.map(|entry| entry.index).or(by_term).or(by_data)
+    }
+
+    fn checksum_at(&self, index: u64) -> Option<u32> {
+        let later_count = usize::try_from(self.last_index.checked_sub(index)?).ok()?;
+        self.checksums.iter().nth_back(later_count).copied()
     }
 
     pub(super) fn founders_count(&self) -> u64 {

@@ -1,0 +1,87 @@
+//! Looks for signs that an etcd member's database has diverged from its cluster's.
+//!
+//! Equal logs do not make equal databases: some releases of etcd have skipped entries or applied
+//! them differently. Revisions are compared here, and values are not.
+
+use crate::etcd_member::EtcdMember;
+
+/// Why the database of `chosen` may lack what its log or another source has.
+pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let path = chosen.path.display();
+    let sources = std::iter::once(chosen).chain(others);
+    let mut alarms = sources.flat_map(|it| it.source.import().corrupt_member_ids());
+    if let Some(id) = alarms.find(|id| !is_another_member(chosen, *id)) {
+        return Some(format!(
+            "{path} is the freshest, but etcd has the alarm CORRUPT for {id:x}. If that is this \
+             member, leave its directory out. If quoin has fenced this etcd, export from that \
+             cluster, which has the later writes"
+        ));
+    }
+    others.iter().find_map(|other| {
+        let (behind, ahead) = [(chosen, other), (other, chosen)]
+            .into_iter()
+            .find(|(one, other)| falls_short_of(one, other))?;
+        Some(format!(
+            "the databases have diverged: {} is at revision {} by entry {}, which {} cannot have \
+             reached by then; leave out the directory that differs from most",
+            ahead.path.display(),
+            ahead.source.import().revision,
+            ahead.database.index,
+            behind.path.display()
+        ))
+    })
+}
+
+fn is_another_member(chosen: &EtcdMember, id: u64) -> bool {
+    let is_removed = (chosen.membership.as_ref()).is_ok_and(|it| it.removed.contains(&id));
+    let is_known = is_removed || chosen.members().iter().any(|it| it.id == id);
+    is_known && chosen.log.as_ref().is_none_or(|log| log.member_id != id)
+}
+
+/// Whether `one` has all entries that `other` has applied, but cannot come to that revision.
+fn falls_short_of(one: &EtcdMember, other: &EtcdMember) -> bool {
+    let (Ok(log), Ok(_)) = (one.whole_log(), other.whole_log()) else {
+        return false;
+    };
+    let applied = other.database.index;
+    // Each write makes one revision at most.
+    let writes = (log.tail.iter()).filter(|it| it.index <= applied && it.is_write());
+    let reachable = (one.source.import().revision).saturating_add_unsigned(writes.count() as u64);
+    log.committed() >= applied && reachable < other.source.import().revision
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::HashCheck;
+
+    fn open(name: &str) -> EtcdMember {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/etcd_file");
+        EtcdMember::open(&root.join(name), None, HashCheck::IfPresent, None).unwrap()
+    }
+
+    #[test]
+    fn a_database_that_has_skipped_entries_is_doubted_whichever_is_chosen() {
+        // The recorded databases have no write yet, so another stands for one that has applied them.
+        let sound = || {
+            let mut member = open("moved/m2");
+            member.source = open("small.db").source;
+            assert!(member.source.import().revision > 6);
+            member
+        };
+        assert_eq!(doubt(&open("moved/m1"), &[open("moved/m3")]), None);
+        for (chosen, other) in [(sound(), open("moved/m1")), (open("moved/m1"), sound())] {
+            assert!(doubt(&chosen, &[other]).unwrap().contains("diverged"));
+        }
+    }
+
+    #[test]
+    fn only_an_alarm_for_another_member_leaves_the_chosen_one_trusted() {
+        let id = |member: &EtcdMember| member.log.as_ref().unwrap().member_id;
+        let (chosen, other) = (open("moved/m1"), open("moved/m2"));
+        assert!(is_another_member(&chosen, id(&other)));
+        assert!(!is_another_member(&chosen, id(&chosen)) && !is_another_member(&chosen, 0));
+    }
+}
