@@ -221,11 +221,20 @@ pub(crate) trait Engine: Debug + Send + Sync {
         Ok(())
     }
 
+    /// After a verified open, redb has no allocator state on disk until its next commit. Only
+    /// then is it no damage that `OpenEngine::open_uncached` misses the [`ALLOCATOR_STATE`].
+    fn may_lack_allocator_state(&self) -> bool {
+        false
+    }
+
     /// What encrypts the values of its rows on disk.
     fn cipher(&self) -> Option<Arc<dyn Cipher>> {
         None
     }
 }
+
+/// The table of an [`Error::Corrupt`] about a file that needs its engine's repair.
+pub(crate) const ALLOCATOR_STATE: &str = "allocator state";
 
 /// How engines of one kind come to be.
 pub(crate) trait OpenEngine: Debug + Send + Sync {

@@ -27,7 +27,9 @@ use super::redb_nowait::{self, NowaitFile};
 use super::redb_uncached::UncachedFile;
 use super::state_directory::sync_directory;
 use super::write_behind::WriteBehind;
-use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor, read_ahead};
+use super::{
+    ALLOCATOR_STATE, Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor, read_ahead,
+};
 use crate::backend::error::Error;
 
 type Rows = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -86,9 +88,12 @@ impl OpenEngine for RedbOpener {
                 .create_with_backend(file)
         };
         match contain(&[], open)? {
-            // After `compact` or a verified open, redb has no allocator state on disk until
-            // the next commit; rebuilding it would read the whole file at once.
-            Err(DatabaseError::RepairAborted) => Ok(None),
+            Err(DatabaseError::RepairAborted) => Err(Error::Corrupt {
+                path: directory.join(FILE_NAME),
+                table: ALLOCATOR_STATE,
+                key: "any".to_owned(),
+                reason: "redb would have to repair the file".to_owned(),
+            }),
             opened => {
                 let database = opened.map_err(failed("open"))?;
                 Ok(Some(Arc::new(RedbEngine::new(database))))
@@ -194,6 +199,7 @@ struct RedbEngine {
     /// Only for a new file, which may receive a snapshot.
     behind: Option<WriteBehind>,
     is_failed: AtomicBool,
+    has_committed: AtomicBool,
 }
 
 /// The changes since the last commit.
@@ -215,6 +221,7 @@ impl RedbEngine {
             transaction: Mutex::default(),
             behind: None,
             is_failed: AtomicBool::new(false),
+            has_committed: AtomicBool::new(false),
         }
     }
 
@@ -331,7 +338,10 @@ impl Engine for RedbEngine {
         *self.blocks.write() = None;
         let result = transaction.commit().map_err(failed("commit"));
         match result {
-            Ok(()) => self.share_blocks(),
+            Ok(()) => {
+                self.has_committed.store(true, Ordering::Relaxed);
+                self.share_blocks();
+            }
             Err(_) => self.is_failed.store(true, Ordering::Release),
         }
         result
@@ -396,6 +406,10 @@ impl Engine for RedbEngine {
             }
             Ok(())
         })
+    }
+
+    fn may_lack_allocator_state(&self) -> bool {
+        !self.has_committed.load(Ordering::Relaxed)
     }
 
     fn maintain(&self) -> Result<(), Error> {

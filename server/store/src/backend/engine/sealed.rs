@@ -174,6 +174,10 @@ impl Engine for SealedEngine {
         self.inner.reclaim()
     }
 
+    fn may_lack_allocator_state(&self) -> bool {
+        self.inner.may_lack_allocator_state()
+    }
+
     fn drop_caches(&self) -> Result<(), Error> {
         self.inner.drop_caches()
     }

@@ -95,6 +95,25 @@ fn rot_is_found_on_disk_while_every_cache_has_the_good_bytes() {
 }
 
 #[test]
+fn rot_all_over_the_engines_file_is_not_hidden_by_its_cache() {
+    for step in [100, 1500] {
+        let place = Place::new(EngineKind::Redb);
+        let backend = place.try_open(scrubbing(&place)).unwrap();
+        commit(&backend, 1);
+        wait(backend.checkpoint()).unwrap();
+        backend.batch().commit((2, 1), 501);
+        wait(backend.checkpoint()).unwrap();
+        pass(&backend);
+        let path = place.directory.path().join("state-1/state.redb");
+        let file = File::options().write(true).open(path).unwrap();
+        for at in (5000..file.metadata().unwrap().len() - 4).step_by(step) {
+            file.write_all_at(b"rot!", at).unwrap();
+        }
+        until("the damage to be found", || backend.damage().is_some());
+    }
+}
+
+#[test]
 fn a_clean_pass_clears_a_refused_read_but_not_rot() {
     let place = Place::new(EngineKind::Redb);
     let backend = place.try_open(scrubbing(&place)).unwrap();

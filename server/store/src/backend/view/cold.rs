@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::block_cache::BlockCache;
 use super::block_file::BlockFile;
 use crate::backend::engine::block_storage::{Access, BLOCK_FILE, BlockStorage};
-use crate::backend::engine::{Change, Engine, EngineTable, OpenEngine, RowKey};
+use crate::backend::engine::{ALLOCATOR_STATE, Change, Engine, EngineTable, OpenEngine, RowKey};
 use crate::backend::error::{Error, READ_FAILED};
 use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, KeyRow};
 use crate::backend::format::version::StateVersion;
@@ -77,7 +77,16 @@ impl ColdStore {
     ///
     /// The files cannot be opened, or are damaged.
     pub(crate) fn uncached(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
-        let Some(engine) = self.opener.open_uncached(&self.path)? else {
+        let opened = match self.opener.open_uncached(&self.path) {
+            // Rebuilding it would read the whole file at once.
+            Err(Error::Corrupt { table, .. })
+                if table == ALLOCATOR_STATE && self.engine()?.may_lack_allocator_state() =>
+            {
+                None
+            }
+            opened => opened?,
+        };
+        let Some(engine) = opened else {
             return Ok(Arc::clone(self));
         };
         let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
