@@ -9,7 +9,8 @@ use crate::{metrics::AMPLE_BYTES, output::plain, unit};
 
 pub(super) const QUOTA_PERCENT_MAX: f64 = 80.0;
 /// A member lowers a quota that its volume cannot hold.
-const RAISE: &str = "raise --quota-backend-bytes (on volumes of three times that size)";
+const RAISE: &str = "raise --quota-backend-bytes (on volumes of three times that size; a member \
+                     sees an enlarged volume at its next start)";
 const PREFIXES_COUNT: usize = 3;
 
 /// Asks only if a store is nearly full. etcd does not answer, and Quoin only to root.
