@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_database_that_has_skipped_entries_is_doubted_whichever_is_chosen() {
-        // The recorded databases have no write yet, so another stands for one that has applied them.
+        // The recorded databases have no write yet, so another stands for one that has.
         let sound = || {
             let mut member = open("moved/m2");
             member.source = open("small.db").source;
