@@ -283,7 +283,7 @@ pub fn token_user(token: &str) -> Option<String> {
     let _ = simple.token_index(token);
     let now = UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     let identity = simple.resolve(token).ok();
-    let identity = identity.or_else(|| jwt().identify(token, now))?;
+    let identity = identity.or_else(|| Some(jwt().identify(token, now)?.identity))?;
     Some(identity.user.to_string())
 }
 

@@ -57,15 +57,32 @@ async fn later_token(root: &Caller) -> String {
 }
 
 #[tokio::test]
-async fn a_jwt_from_a_later_auth_revision_than_the_clusters_is_refused() {
+async fn a_jwt_from_a_lost_auth_revision_is_refused_even_when_that_number_returns() {
     let start = || Cluster::start(Options::new(1).flags([JWT, "--bcrypt-cost=4"]));
     // The second cluster is in the state that a restore of the first one's backup gives.
     let (original, restored) = tokio::try_join!(start(), start()).unwrap();
     let token = later_token(&Caller::new(&original, 0).enable_auth().await).await;
     let root = Caller::new(&restored, 0).enable_auth().await;
     let holder = Caller::new(&restored, 0).with("token", &token);
+    assert_stale(&holder).await;
+    assert_eq!(
+        root.ok("KV.Range", json!({"key": "k"})).await["count"],
+        Value::Null
+    );
+
+    let change = json!({"name": "root", "password": "new"});
+    root.ok("Auth.UserChangePassword", change).await;
+    let at_original = Caller::new(&original, 0).with("token", &token);
+    assert_eq!(
+        root.ok("Auth.AuthStatus", json!({})).await["authRevision"],
+        at_original.ok("Auth.AuthStatus", json!({})).await["authRevision"]
+    );
+    assert_stale(&holder).await;
+}
+
+async fn assert_stale(holder: &Caller) {
     let added = holder.call("Auth.RoleAdd", json!({"name": "r"})).await;
-    let others = refusals(&holder).await.into_iter();
+    let others = refusals(holder).await.into_iter();
     for (method, refusal) in others.chain([("Auth.RoleAdd", added.err())]) {
         let is_stale = |text: &String| text.ends_with("revision of auth store is old");
         assert!(
@@ -73,10 +90,6 @@ async fn a_jwt_from_a_later_auth_revision_than_the_clusters_is_refused() {
             "{method}: {refusal:?}"
         );
     }
-    assert_eq!(
-        root.ok("KV.Range", json!({"key": "k"})).await["count"],
-        Value::Null
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -85,6 +85,9 @@ fn token_form(token: &Value) -> Value {
         }
         [header, claims, _signature] => {
             let mut claims = decoded(claims);
+            if let Some(claims) = claims.as_object_mut() {
+                claims.retain(|name, _| name != "quoin_credential");
+            }
             let now = SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default();

@@ -20,8 +20,8 @@ impl Context {
     ///
     /// # Errors
     /// The token is unknown, expired or malformed. [`auth::Error::OldRevision`]: it is a JWT from
-    /// a later auth revision than this member's. Either the member lags, or the cluster was
-    /// restored to an older state, in which no change of a password would outdate the token.
+    /// an auth state that this member has not had. Either the member lags, or a restore or a
+    /// promotion has lost that state.
     fn identify(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
         match call.named_user(&self.auth)? {
             Some(user) if user.revision > self.auth.revision() => Err(auth::Error::OldRevision),

@@ -1,5 +1,8 @@
 //! JSON web tokens with etcd's claims: `username`, `revision` and `exp`.
 //!
+//! A restored or promoted cluster counts auth revisions a second time, so a number alone does not
+//! name a state. So the claim `quoin_credential` ties a token to the password that obtained it.
+//!
 //! The signature is verified with the configured method before any JSON is parsed; the header
 //! never selects an algorithm or a key. Verified tokens are cached by their SHA-256, so that a
 //! call does not pay for a public-key operation. So are rejected ones, because a stream presents
@@ -16,9 +19,10 @@ use parking_lot::RwLock;
 use quoin_base::config::JwtOptions;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::{
-    Error, Identity,
+    Error, Identity, State,
     jwt_key::{Key, KeyError},
     simple_token::{Digest, digest},
 };
@@ -40,9 +44,18 @@ pub struct Jwt {
 
 /// The content of a token with a good signature. Times are seconds since 1970.
 struct Verified {
-    identity: Identity,
+    holder: Holder,
     not_before: f64,
     expires: f64,
+}
+
+/// To whom a token was issued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Holder {
+    /// The user, and the auth revision of the login.
+    pub identity: Identity,
+    /// `None` in a token of etcd or of another signer.
+    credential: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -56,6 +69,7 @@ struct Claims {
     revision: f64,
     exp: Option<f64>,
     nbf: Option<f64>,
+    quoin_credential: Option<u64>,
 }
 
 impl fmt::Debug for Jwt {
@@ -87,11 +101,17 @@ impl Jwt {
         }
     }
 
-    /// Makes a token. An RSA signature takes milliseconds.
-    pub fn sign(&self, identity: &Identity, now: SystemTime) -> Result<String, Error> {
+    /// Makes a token for a user who has `password_hash`. An RSA signature takes milliseconds.
+    pub fn sign(
+        &self,
+        identity: &Identity,
+        password_hash: &[u8],
+        now: SystemTime,
+    ) -> Result<String, Error> {
         let header = json!({ "alg": self.method, "typ": "JWT" });
         let claims = json!({
             "exp": since_1970(now).saturating_add(self.ttl).as_secs(),
+            "quoin_credential": credential(password_hash),
             "revision": identity.revision,
             "username": *identity.user,
         });
@@ -113,14 +133,14 @@ impl Jwt {
         Ok(token)
     }
 
-    /// The identity in a token that is authentic, and valid at `now`.
-    pub fn identify(&self, token: &str, now: SystemTime) -> Option<Identity> {
+    /// The holder of a token that is authentic, and valid at `now`.
+    pub fn identify(&self, token: &str, now: SystemTime) -> Option<Holder> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
         let digest = digest(token);
         if let Some(verified) = self.verified.read().get(&digest) {
-            return verified.identity_at(now);
+            return verified.holder_at(now);
         }
         if self.rejected.read().contains(&digest) {
             return None;
@@ -133,13 +153,13 @@ impl Jwt {
             cache.insert(digest);
             return None;
         };
-        let identity = verified.identity_at(now);
+        let holder = verified.holder_at(now);
         let mut cache = self.verified.write();
         if cache.len() >= CACHED_COUNT_MAX {
             cache.clear();
         }
         cache.insert(digest, verified);
-        identity
+        holder
     }
 
     fn verify(&self, token: &str) -> Option<Verified> {
@@ -151,9 +171,12 @@ impl Jwt {
         }
         let (header, claims): (Header, Claims) = (decode(header)?, decode(claims)?);
         (header.alg == self.method).then(|| Verified {
-            identity: Identity {
-                user: claims.username.into(),
-                revision: claims.revision as u64,
+            holder: Holder {
+                identity: Identity {
+                    user: claims.username.into(),
+                    revision: claims.revision as u64,
+                },
+                credential: claims.quoin_credential,
             },
             not_before: claims.nbf.unwrap_or(f64::MIN),
             expires: claims.exp.unwrap_or(f64::MAX),
@@ -162,10 +185,30 @@ impl Jwt {
 }
 
 impl Verified {
-    fn identity_at(&self, now: SystemTime) -> Option<Identity> {
+    fn holder_at(&self, now: SystemTime) -> Option<Holder> {
         let now = since_1970(now).as_secs_f64();
-        (self.not_before <= now && now < self.expires).then(|| self.identity.clone())
+        (self.not_before <= now && now < self.expires).then(|| self.holder.clone())
     }
+}
+
+impl Holder {
+    /// Whether the login took place at `state` or before it, as far as the token shows.
+    pub(super) fn is_known_to(&self, state: &State) -> bool {
+        let Identity { user, revision } = &self.identity;
+        match self.credential {
+            Some(claimed) if *revision == state.revision => {
+                (state.user(user.as_bytes())).is_ok_and(|it| credential(&it.password) == claimed)
+            }
+            _ => *revision <= state.revision,
+        }
+    }
+}
+
+/// Reveals nothing of the password, because the salt stays secret. It has 48 bits, which every
+/// reader of JSON keeps exact.
+fn credential(password_hash: &[u8]) -> u64 {
+    let digest = Sha256::digest(password_hash);
+    u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()) >> 16
 }
 
 fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {

@@ -39,17 +39,17 @@ fn every_method_verifies_etcds_token_and_its_own() {
         let [method, private, public, etcds] = words.try_into().unwrap();
         let signer = load(method, private, "-").unwrap();
         let verifier = load(method, if public == "-" { private } else { "-" }, public).unwrap();
-        let root = verifier.identify(etcds, now).expect(method);
+        let root = verifier.identify(etcds, now).expect(method).identity;
         assert_eq!((&*root.user, root.revision), ("root", 3));
-        let own = signer.sign(&root, now).unwrap();
-        assert_eq!(verifier.identify(&own, now).as_ref(), Some(&root));
+        let own = signer.sign(&root, b"hash", now).unwrap();
+        assert_eq!(verifier.identify(&own, now).unwrap().identity, root);
         assert_eq!(
             verifier.identify(&own, now + TTL),
             None,
             "expired in the cache"
         );
         if public != "-" {
-            assert_eq!(verifier.sign(&root, now), Err(Error::VerifyOnly));
+            assert_eq!(verifier.sign(&root, b"hash", now), Err(Error::VerifyOnly));
         }
         let parts: Vec<_> = own.split('.').collect();
         let claims = URL_SAFE_NO_PAD.encode(r#"{"username":"root","revision":99}"#);

@@ -22,7 +22,7 @@ pub use access::{Access, Accesses, Mode};
 pub(crate) use command::AuthCommand;
 pub use command::{Action, Login};
 pub use error::Error;
-pub use jwt::Jwt;
+pub use jwt::{Holder, Jwt};
 pub use jwt_key::KeyError;
 pub use password::Password;
 pub use simple_token::TokenSecret;

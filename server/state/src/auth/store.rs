@@ -24,6 +24,7 @@ use super::{
 
 /// Time to live of a simple token unless a flag sets another. Source: etcd 3.7.
 const TOKEN_TTL: Duration = Duration::from_secs(300);
+const REVISION_UNREACHED: u64 = u64::MAX;
 
 /// The auth state of this member and its tokens. Cheap to clone.
 ///
@@ -132,22 +133,32 @@ impl AuthStore {
         Identity { user, revision }
     }
 
-    /// Identifies the holder of a token, and renews a simple token.
+    /// Identifies the holder of a token, and renews a simple token. A JWT of a state that this
+    /// member has not had gets an auth revision above all others, which the caller must refuse.
     ///
     /// # Errors
     /// [`Error::InvalidToken`]. If [`Self::token_index`] is not applied yet, the caller should
     /// wait for it and try again.
     pub fn resolve(&self, token: &str) -> Result<Identity, Error> {
-        let identity = match self.token_kind() {
-            TokenKind::Simple => {
-                // Read first: a change drops tokens before it publishes its revision.
-                let revision = self.revision();
-                let user = self.shared.tokens.user_of(token);
-                user.map(|user| Identity { user, revision })
-            }
-            TokenKind::Jwt(jwt) => jwt.identify(token, SystemTime::now()),
-            TokenKind::Disabled => None,
-        };
+        let identity =
+            match self.token_kind() {
+                TokenKind::Simple => {
+                    // Read first: a change drops tokens before it publishes its revision.
+                    let revision = self.revision();
+                    let user = self.shared.tokens.user_of(token);
+                    user.map(|user| Identity { user, revision })
+                }
+                TokenKind::Jwt(jwt) => jwt.identify(token, SystemTime::now()).map(|holder| {
+                    match holder.is_known_to(&self.state()) {
+                        true => holder.identity,
+                        false => Identity {
+                            revision: REVISION_UNREACHED,
+                            ..holder.identity
+                        },
+                    }
+                }),
+                TokenKind::Disabled => None,
+            };
         identity.ok_or(Error::InvalidToken)
     }
 

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::SystemTime};
 
+use bytes::Bytes;
 use quoin_base::blocking;
 use quoin_state::{
     auth::{Action, Error, Identity, Login, Password, TokenKind, TokenSecret},
@@ -52,7 +53,10 @@ impl AuthService {
             is_checked = current == hash;
             hash = current;
             let user = Arc::clone(&user);
-            if is_checked && let Some(token) = self.issue(Identity { user, revision }).await? {
+            if is_checked
+                && let Some(hash) = hash.clone()
+                && let Some(token) = self.issue(Identity { user, revision }, hash).await?
+            {
                 return Ok(token);
             }
         }
@@ -60,12 +64,12 @@ impl AuthService {
     }
 
     /// Makes a token; `None` if the auth revision has moved on.
-    async fn issue(&self, identity: Identity) -> Result<Option<String>, Status> {
+    async fn issue(&self, identity: Identity, hash: Bytes) -> Result<Option<String>, Status> {
         match self.context.auth.token_kind() {
             TokenKind::Disabled => Err(refused(Error::LoginFailed)),
             TokenKind::Jwt(jwt) => {
                 let jwt = Arc::clone(jwt);
-                let signed = blocking::spawn(move || jwt.sign(&identity, SystemTime::now()));
+                let signed = blocking::spawn(move || jwt.sign(&identity, &hash, SystemTime::now()));
                 let signed = signed.await.map_err(|error| status::internal(&error))?;
                 signed.map(Some).map_err(refused)
             }
