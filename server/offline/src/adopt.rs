@@ -31,6 +31,7 @@ use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     directory_lock::DirectoryLock,
     etcd::PLACE,
+    etcd_agreement::alarm_against,
     etcd_member::EtcdMember,
     etcd_plan::prove,
     founder::separate_log,
@@ -181,6 +182,14 @@ fn founder(
         return Err(refused(
             "this etcd has other members, or was changing them, and they may hold newer writes; \
              stop all, and give their data directories to `quoinctl import --from-etcd`"
+                .to_owned(),
+        ));
+    }
+    if !log.is_restored() && alarm_against(etcd, &[]).is_some() {
+        return Err(refused(
+            "this etcd has the alarm CORRUPT. If quoin has fenced it, that cluster has the later \
+             writes, so export from there. Otherwise restore a snapshot, or take the data as it \
+             is with `quoinctl import --from-etcd --accept-missing-writes`"
                 .to_owned(),
         ));
     }

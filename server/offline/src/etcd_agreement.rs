@@ -1,22 +1,54 @@
 //! Looks for signs that an etcd member's database has diverged from its cluster's.
 //!
 //! Equal logs do not make equal databases: some releases of etcd have skipped entries or applied
-//! them differently. Revisions are compared here, and values are not.
+//! them differently. So their revisions, keys and values are compared here.
 
 use crate::etcd_member::EtcdMember;
 
 /// Why the database of `chosen` may lack what its log or another source has.
 pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    alarm_against(chosen, others)
+        .or_else(|| other_revision(chosen, others))
+        .or_else(|| other_values(chosen, others))
+}
+
+/// The alarm CORRUPT, unless it is known to concern another member than `chosen`.
+pub(crate) fn alarm_against(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
     let path = chosen.path.display();
     let sources = std::iter::once(chosen).chain(others);
     let mut alarms = sources.flat_map(|it| it.source.import().corrupt_member_ids());
-    if let Some(id) = alarms.find(|id| !is_another_member(chosen, *id)) {
-        return Some(format!(
-            "{path} is the freshest, but etcd has the alarm CORRUPT for {id:x}. If that is this \
-             member, leave its directory out. If quoin has fenced this etcd, export from that \
-             cluster, which has the later writes"
-        ));
-    }
+    let id = alarms.find(|id| !is_another_member(chosen, *id))?;
+    Some(format!(
+        "{path} is the freshest, but etcd has the alarm CORRUPT for {id:x}. If that is this \
+         member, leave its directory out. If quoin has fenced this etcd, export from that \
+         cluster, which has the later writes"
+    ))
+}
+
+fn other_values(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let differing = others.iter().filter(|other| differ(chosen, other));
+    let paths: Vec<_> = differing.map(|it| it.path.display().to_string()).collect();
+    (!paths.is_empty()).then(|| {
+        format!(
+            "the databases have diverged: at revisions that both have, {} holds other keys or \
+             values than {}; leave out the directory that differs from most",
+            chosen.path.display(),
+            paths.join(" and ")
+        )
+    })
+}
+
+/// Whether the two databases differ at a revision that neither has compacted.
+fn differ(one: &EtcdMember, other: &EtcdMember) -> bool {
+    let (mine, theirs) = (one.source.import(), other.source.import());
+    let from = (mine.compact_revision.max(theirs.compact_revision)).unwrap_or(0);
+    let to = mine.revision.min(theirs.revision);
+    let hash = |of: &EtcdMember| of.source.file.hash_between(from, to).ok();
+    // A damaged history is no evidence. If it is the chosen one, the import fails on it.
+    from <= to && hash(one).zip(hash(other)).is_some_and(|(a, b)| a != b)
+}
+
+fn other_revision(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
     others.iter().find_map(|other| {
         let (behind, ahead) = [(chosen, other), (other, chosen)]
             .into_iter()
@@ -55,7 +87,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::HashCheck;
+    use crate::{EtcdSource, HashCheck};
 
     fn open(name: &str) -> EtcdMember {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/etcd_file");
@@ -75,6 +107,29 @@ mod tests {
         for (chosen, other) in [(sound(), open("moved/m1")), (open("moved/m1"), sound())] {
             assert!(doubt(&chosen, &[other]).unwrap().contains("diverged"));
         }
+    }
+
+    #[test]
+    fn a_database_with_another_value_at_the_same_revision_is_doubted() {
+        let with = |source| {
+            let mut member = open("moved/m2");
+            member.source = source;
+            member
+        };
+        let sound = || with(open("small.db").source);
+        let file = sound().source.file;
+        let pairs = file.pairs("\0".into(), "\0".into()).unwrap().into_values();
+        let value = pairs.map(|it| it.value).max_by_key(|it| it.len()).unwrap();
+        let mut bytes = std::fs::read(file.path()).unwrap();
+        for at in 0..bytes.len() {
+            bytes[at] ^= u8::from(bytes[at..].starts_with(&value));
+        }
+        let copy = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&copy, bytes).unwrap();
+        let changed = with(EtcdSource::open(copy.path(), HashCheck::Skipped).unwrap());
+        assert_eq!(other_values(&sound(), &[sound()]), None);
+        let found = doubt(&changed, &[sound()]).unwrap();
+        assert!(found.contains("other keys or values"), "{found}");
     }
 
     #[test]

@@ -8,7 +8,8 @@ use quoin_proto::etcdserverpb::Member;
 use quoin_store::{
     backend::Applied,
     etcd_file::{
-        Changes, Description, EtcdLog, EtcdWal, History, Import, Membership, is_left_by_adoption,
+        Changes, Description, EtcdLog, EtcdWal, History, Import, Membership, UnknownMembership,
+        is_left_by_adoption,
     },
 };
 
@@ -65,6 +66,14 @@ impl EtcdMember {
             v2_warning: None,
         };
         if let Some(mut history) = history {
+            if let Err(foreign @ UnknownMembership::Foreign) = &history.membership {
+                // A replay would mix another cluster's keys in.
+                let reason = format!(
+                    "{foreign}; check --wal-dir or --etcd-wal-dir. If the log is lost, copy \
+                     member/snap/db elsewhere, and import that file"
+                );
+                return Err(EtcdError::refused(path, reason));
+            }
             if history.log.damage.is_some() {
                 // The unreadable part may overrule what is not marked as committed.
                 let committed = history.log.commit_index;

@@ -127,7 +127,7 @@ impl EtcdPlan {
         self.unusable.is_empty() && self.members().all(is_snapshot)
     }
 
-    /// Why the freshest source holds every acknowledged write.
+    /// Why the freshest source holds every acknowledged write. Reads all databases, and blocks.
     ///
     /// # Errors
     /// Why that cannot be proven.

@@ -12,7 +12,8 @@ use quoin_store::etcd_file::{EtcdLog, Export, TailEntry, release_of};
 use crate::{
     EtcdError, EtcdSource, Founder,
     etcd::PLACE,
-    etcd_request::{check_refusal, translate},
+    etcd_refusal::Refusals,
+    etcd_request::{Unfaithful, translate},
     replay::Replay,
     scratch::Scratch,
     state::make_room,
@@ -29,11 +30,13 @@ pub(crate) fn replay(
     work_directory: &Path,
 ) -> Result<EtcdSource, EtcdError> {
     let refused = |reason: String| {
-        let advice = "start etcd on this data once more, put any key, stop it with SIGTERM, and \
-                      try again";
+        let advice = "start etcd on this data once more, disarm its alarms if it has any (at \
+                      NOSPACE with a larger --quota-backend-bytes), put any key, stop it with \
+                      SIGTERM, and try again";
         EtcdError::refused(source.file.path(), format!("{reason}; {advice}"))
     };
-    if let Some((major, minor)) = release_of(&source.file)?.filter(|found| *found > RELEASE_MAX) {
+    let release = release_of(&source.file)?;
+    if let Some((major, minor)) = release.filter(|found| *found > RELEASE_MAX) {
         let reason = format!("the log of etcd {major}.{minor} cannot be replayed");
         return Err(refused(reason));
     }
@@ -43,8 +46,9 @@ pub(crate) fn replay(
         founder,
         source.file.path(),
     )?;
+    let mut refusals = Refusals::new(release, source.import().alarms());
     for entry in log.tail.iter().filter(|entry| entry.is_request) {
-        apply(&mut replay, log, entry).map_err(|error| {
+        apply(&mut replay, &mut refusals, log, entry).map_err(|error| {
             let (index, reason) = (entry.index, error_chain(&*error));
             refused(format!(
                 "entry {index} of etcd's log cannot be replayed: {reason}"
@@ -57,6 +61,7 @@ pub(crate) fn replay(
 
 fn apply(
     replay: &mut Replay,
+    refusals: &mut Refusals,
     log: &EtcdLog,
     entry: &TailEntry,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -64,7 +69,9 @@ fn apply(
         return Ok(());
     };
     match replay.apply(&command)? {
-        Ok(_) => Ok(()),
-        Err(refusal) => Ok(check_refusal(&command, refusal)?),
+        Ok(_) => refusals.note(&command),
+        Err(refusal) if refusals.is_shared(&command, &refusal) => {}
+        Err(refusal) => return Err(Unfaithful::Refused(refusal).into()),
     }
+    Ok(())
 }

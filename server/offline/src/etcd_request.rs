@@ -20,7 +20,7 @@ use quoin_proto::{
     quoinpb::{LeaseCheckpoints, command::Request},
 };
 use quoin_state::{
-    auth::{self, Action, AuthStore, Identity},
+    auth::{Action, AuthStore, Identity},
     proposal::{ApplyError, Envelope, nesting::DeepTxn},
 };
 use quoin_store::etcd_file::FIELDS_WITHOUT_EFFECT;
@@ -174,31 +174,6 @@ fn password_hash(plain: &str, hashed: &str, request_id: u64) -> Result<Bytes, Un
     Ok(hash.format_for_version(Version::TwoA).into())
 }
 
-/// Accepts the applier's refusal of `command` only if every release of etcd refuses it too.
-pub(crate) fn check_refusal(command: &Envelope, error: ApplyError) -> Result<(), Unfaithful> {
-    let is_shared = match (&error, &command.request) {
-        (ApplyError::Auth(auth::Error::Limit { .. }) | ApplyError::Unknown, _) => false,
-        (ApplyError::Auth(auth::Error::PermissionDenied), Some(Request::Txn(txn))) => {
-            !has_newer_checks(txn)
-        }
-        _ => true,
-    };
-    match is_shared {
-        true => Ok(()),
-        false => Err(Unfaithful::Refused(error)),
-    }
-}
-
-/// Whether the transaction needs a permission that older releases of etcd did not check.
-fn has_newer_checks(txn: &TxnRequest) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.any(|operation| match &operation.request {
-        Some(request_op::Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
-        Some(request_op::Request::RequestTxn(_)) => true,
-        _ => false,
-    })
-}
-
 /// Such a range has no keys, but its permission decides on the transaction's other writes.
 fn has_inverted_range(txn: &TxnRequest) -> bool {
     let is_inverted = |key: &[u8], end: &[u8]| !matches!(end, [] | [0]) && end <= key;
@@ -234,7 +209,7 @@ const USER_WITHOUT_ROLES: &str = "\0anonymous";
 
 #[cfg(test)]
 mod tests {
-    use quoin_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
+    use quoin_proto::etcdserverpb::{RangeRequest, RequestOp};
 
     use super::*;
 
@@ -300,25 +275,5 @@ mod tests {
         let grant = LeaseGrantRequest { ttl: 0, id: 7 };
         let request = translated(8, &grant).unwrap().unwrap().request;
         assert!(matches!(request, Some(Request::LeaseGrant(it)) if it.ttl == 2));
-    }
-
-    #[test]
-    fn a_refusal_counts_only_if_every_etcd_shares_it() {
-        let checked = |prev_kv, error: auth::Error| {
-            let put = PutRequest {
-                prev_kv,
-                ..PutRequest::default()
-            };
-            let request = Some(request_op::Request::RequestPut(put));
-            let txn = TxnRequest {
-                success: vec![RequestOp { request }],
-                ..TxnRequest::default()
-            };
-            let command = translated(6, &txn).unwrap().unwrap();
-            check_refusal(&command, error.into()).is_ok()
-        };
-        assert!(checked(false, auth::Error::PermissionDenied));
-        assert!(!checked(true, auth::Error::PermissionDenied));
-        assert!(!checked(false, auth::Error::Limit { what: "", max: 1 }));
     }
 }

@@ -31,6 +31,7 @@ mod etcd;
 mod etcd_agreement;
 mod etcd_member;
 mod etcd_plan;
+mod etcd_refusal;
 mod etcd_replay;
 mod etcd_request;
 mod export;

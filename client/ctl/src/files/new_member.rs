@@ -140,7 +140,12 @@ impl Target {
         let plan = EtcdPlan::examine(sources, check, self.key.as_ref())
             .map_err(|error| failure(&error))?;
         crate::output::write((plan.report().join("\n") + "\n").as_bytes())?;
-        let note = match plan.proof() {
+        if sources.len() > 1 {
+            log::console("comparing the members' keys and values", &[]);
+        }
+        let proof = plan.proof();
+        let changes = self.changes(proof.is_err() && !plan.has_only_snapshots());
+        let note = match proof {
             Ok(proof) => format!("Proven: no acknowledged write is missing: {proof}."),
             Err(_) if plan.has_only_snapshots() => {
                 "Writes that etcd took after this snapshot are not imported.".to_owned()
@@ -157,7 +162,6 @@ impl Target {
             }
         };
         let (voters_count, v2) = (plan.voters_count(), plan.v2_warning().map(str::to_owned));
-        let changes = self.changes(plan.proof().is_err() && !plan.has_only_snapshots());
         let import = plan.make(&founder, changes, self.accepts_no_auth);
         let import = import.map_err(|error| failure(&error))?;
         self.tell(&import, &founder, changes);

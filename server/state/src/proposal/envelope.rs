@@ -111,6 +111,11 @@ impl Envelope {
         }
     }
 
+    /// The action, if this is a command about users and roles.
+    pub fn action(&self) -> Option<&Action> {
+        self.auth.as_ref()?.action.as_ref()
+    }
+
     /// The step, if this is a command of the archive.
     pub fn archive_step(&self) -> Option<&crate::cluster::ArchiveStep> {
         self.archive.as_ref()?.step.as_ref()

@@ -60,11 +60,15 @@ pub struct Import {
 }
 
 impl Import {
+    /// The alarms that are raised.
+    pub fn alarms(&self) -> impl Iterator<Item = AlarmMember> {
+        let rows = self.rows.iter().filter(|it| it.0 == Table::Alarm);
+        rows.filter_map(|it| AlarmMember::decode(it.1.clone()).ok())
+    }
+
     /// The ids that have the alarm CORRUPT.
     pub fn corrupt_member_ids(&self) -> impl Iterator<Item = u64> {
-        let rows = self.rows.iter().filter(|it| it.0 == Table::Alarm);
-        let alarms = rows.filter_map(|it| AlarmMember::decode(it.1.clone()).ok());
-        alarms
+        self.alarms()
             .filter(|it| it.alarm() == AlarmType::Corrupt)
             .map(|it| it.member_id)
     }

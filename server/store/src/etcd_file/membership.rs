@@ -30,6 +30,7 @@ pub struct Membership {
 
 /// Why the membership is unknown.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum UnknownMembership {
     #[error("etcd's log is damaged")]
     Damaged,

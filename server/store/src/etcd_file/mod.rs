@@ -6,6 +6,7 @@
 //! docs/formats/etcd_file.md. Source: etcd 3.7, observed; every file that is
 //! written has been read by etcdutl and served by etcd.
 
+mod comparison;
 mod directory;
 mod error;
 mod export;
@@ -39,7 +40,7 @@ pub use image::{Image, VisitRecord};
 pub use import::{Changes, Import};
 pub use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
 pub use members::{Description, release_of};
-pub use membership::Membership;
+pub use membership::{Membership, UnknownMembership};
 pub use pairs::LivePairs;
 pub use provenance::Provenance;
 pub use status::FileStatus;

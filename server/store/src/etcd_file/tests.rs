@@ -416,6 +416,27 @@ proptest! {
 }
 
 #[test]
+fn the_hash_between_revisions_sees_values_but_no_compaction() {
+    let hash = |first: &[u8], last: &[u8], is_compacted: bool| {
+        let write = |key, value: Option<&[u8]>| Step::Txn(vec![(key, value.map(Vec::from))]);
+        // Revisions 2 to 7.
+        let mut steps = vec![write(0, Some(first)), write(1, Some(b"old"))];
+        steps.extend([write(2, Some(b"gone")), write(1, Some(b"new"))]);
+        steps.extend([write(2, None), write(3, Some(last))]);
+        steps.extend(is_compacted.then_some(Step::Compact(1, 100)));
+        let bed = Bed::empty();
+        run(&bed, steps);
+        let file = EtcdFile::open(&bed.export("db")).unwrap();
+        [6, 7].map(|to| file.hash_between(6, to).unwrap())
+    };
+    let sound = hash(b"a", b"z", false);
+    assert_eq!(hash(b"a", b"z", true), sound);
+    assert_ne!(hash(b"b", b"z", true)[0], sound[0]);
+    let late = hash(b"a", b"y", false);
+    assert!(late[0] == sound[0] && late[1] != sound[1]);
+}
+
+#[test]
 fn a_changed_byte_does_not_pass_the_hash() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("bad.db");
