@@ -16,6 +16,7 @@ mod read_around;
 mod redb;
 mod redb_copy;
 mod redb_nowait;
+mod redb_system;
 mod redb_uncached;
 mod removal;
 mod sealed;

@@ -24,6 +24,7 @@ use redb::{
 
 use super::block_storage::{Access, BLOCK_FILE, BlockStorage, DiskFile};
 use super::redb_nowait::{self, NowaitFile};
+use super::redb_system;
 use super::redb_uncached::UncachedFile;
 use super::state_directory::sync_directory;
 use super::write_behind::WriteBehind;
@@ -80,7 +81,16 @@ impl OpenEngine for RedbOpener {
 
     fn open_uncached(&self, directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
         let path = directory.join(FILE_NAME);
-        let file = UncachedFile::open(&path).map_err(Error::io("open", path))?;
+        let uncached = || UncachedFile::open(&path).map_err(Error::io("open", &path));
+        if redb_system::is_damaged(&Arc::new(uncached()?)).map_err(failed("open"))? {
+            return Err(Error::Corrupt {
+                path,
+                table: "free pages",
+                key: "any".to_owned(),
+                reason: "checksum mismatch; a restart rebuilds that record".to_owned(),
+            });
+        }
+        let file = uncached()?;
         let open = || {
             Database::builder()
                 .set_cache_size(UNCACHED_CACHE_BYTES)
@@ -160,6 +170,7 @@ impl RedbOpener {
         verifies: bool,
         operation: &'static str,
     ) -> Result<Database, Error> {
+        let storage = redb_system::drop_if_damaged(storage).map_err(failed(operation))?;
         Database::builder()
             .set_cache_size(self.cache_bytes_max)
             .set_check_integrity_on_open(verifies)

@@ -114,6 +114,44 @@ fn rot_all_over_the_engines_file_is_not_hidden_by_its_cache() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_record_of_free_pages_is_found_and_repaired_by_a_start() {
+    for is_running in [true, false] {
+        let place = Place::new(EngineKind::Redb);
+        let path = place.directory.path().join("state-1/state.redb");
+        // Only the allocator's bitmaps have such runs, for pages that are in use.
+        let flip = || {
+            let file = File::options().write(true).open(&path).unwrap();
+            for (number, page) in fs::read(&path).unwrap().chunks(4096).enumerate() {
+                if let Some(at) = page.windows(8).position(|it| it == [0xff; 8]) {
+                    let offset = (number * 4096 + at) as u64;
+                    file.write_all_at(&[0xfe], offset).unwrap();
+                }
+            }
+        };
+        let backend = place.try_open(scrubbing(&place)).unwrap();
+        commit(&backend, 1);
+        wait(backend.checkpoint()).unwrap();
+        pass(&backend);
+        if is_running {
+            flip();
+            until("the damage to be found", || backend.damage().is_some());
+            let damage = backend.damage().unwrap().to_string();
+            assert!(damage.contains("free pages"), "{damage}");
+        }
+        backend.close().unwrap();
+        drop(backend);
+        flip();
+        let backend = place.try_open(scrubbing(&place)).unwrap();
+        for index in 2..=4 {
+            commit(&backend, index);
+            wait(backend.checkpoint()).unwrap();
+            pass(&backend);
+        }
+        check_kept(&backend, 4);
+    }
+}
+
+#[test]
 fn a_clean_pass_clears_a_refused_read_but_not_rot() {
     let place = Place::new(EngineKind::Redb);
     let backend = place.try_open(scrubbing(&place)).unwrap();
