@@ -1,27 +1,82 @@
 //! Looks for signs that an etcd member's database has diverged from its cluster's.
 //!
 //! Equal logs do not make equal databases: some releases of etcd have skipped entries or applied
-//! them differently. So their revisions, keys and values are compared here.
+//! them differently. So their revisions, keys, values, leases and users are compared here.
 
-use crate::etcd_member::EtcdMember;
+use std::collections::BTreeSet;
+
+use quoin_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
+
+use crate::{etcd_member::EtcdMember, etcd_request::alarm_in};
 
 /// Why the database of `chosen` may lack what its log or another source has.
 pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
     alarm_against(chosen, others)
         .or_else(|| other_revision(chosen, others))
+        .or_else(|| later_source(chosen, others))
+        .or_else(|| other_leases_or_users(chosen, others))
         .or_else(|| other_values(chosen, others))
 }
 
 /// The alarm CORRUPT, unless it is known to concern another member than `chosen`.
 pub(crate) fn alarm_against(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
     let path = chosen.path.display();
-    let sources = std::iter::once(chosen).chain(others);
-    let mut alarms = sources.flat_map(|it| it.source.import().corrupt_member_ids());
+    // A source that ends earlier may not have seen the disarm.
+    let level = others.iter().filter(|it| it.end() == chosen.end());
+    let mut alarms = std::iter::once(chosen).chain(level).flat_map(corrupt_ids);
     let id = alarms.find(|id| !is_another_member(chosen, *id))?;
     Some(format!(
         "{path} is the freshest, but etcd has the alarm CORRUPT for {id:x}. If that is this \
-         member, leave its directory out. If quoin has fenced this etcd, export from that \
-         cluster, which has the later writes"
+         member, leave it out. If quoin has fenced this etcd, export from that cluster, which \
+         has the later writes"
+    ))
+}
+
+/// The ids that have the alarm CORRUPT at the end of the member's log.
+fn corrupt_ids(member: &EtcdMember) -> BTreeSet<u64> {
+    let mut ids: BTreeSet<_> = member.source.import().corrupt_member_ids().collect();
+    let Some(log) = &member.log else {
+        return ids;
+    };
+    let writes = log.tail.iter().filter(|it| it.is_write());
+    // The replay reports an entry that cannot be read.
+    let requests = writes.filter_map(|it| alarm_in(log.request(it).ok()?));
+    for request in requests.filter(|it| it.alarm() == AlarmType::Corrupt) {
+        match request.action() {
+            AlarmAction::Activate => ids.insert(request.member_id),
+            AlarmAction::Deactivate => ids.remove(&request.member_id),
+            AlarmAction::Get => continue,
+        };
+    }
+    ids
+}
+
+/// Leases and users have no revisions, so only members that have applied the same log compare.
+fn other_leases_or_users(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let outline = |it: &EtcdMember| {
+        let is_applied = it.whole_log().is_ok_and(|log| log.writes_count() == 0);
+        (is_applied && it.end() == chosen.end()).then(|| it.source.import().outline())
+    };
+    let own = outline(chosen)?;
+    let other = (others.iter()).find(|it| outline(it).is_some_and(|theirs| theirs != own))?;
+    Some(format!(
+        "the databases have diverged: after the same entry, {} holds other leases, users or roles \
+         than {}; leave out the directory that differs from most",
+        chosen.path.display(),
+        other.path.display()
+    ))
+}
+
+/// Positions in the log begin anew at a restore, and a snapshot of 3.4 has no term.
+pub(crate) fn later_source(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let revision = |it: &EtcdMember| it.source.import().revision;
+    let later = (others.iter()).find(|it| revision(it) > chosen.revision_max())?;
+    Some(format!(
+        "{} is at revision {}, which {} does not reach, although that ends later in etcd's log. \
+         Leave out the one that is outdated, or that dates from before a restore",
+        later.path.display(),
+        revision(later),
+        chosen.path.display()
     ))
 }
 
@@ -130,6 +185,25 @@ mod tests {
         assert_eq!(other_values(&sound(), &[sound()]), None);
         let found = doubt(&changed, &[sound()]).unwrap();
         assert!(found.contains("other keys or values"), "{found}");
+    }
+
+    #[test]
+    fn a_snapshot_beyond_the_freshest_log_is_noticed() {
+        let found = doubt(&open("moved/m1"), &[open("small.db")]).unwrap();
+        assert!(found.contains("small.db is at revision 19"), "{found}");
+    }
+
+    #[test]
+    fn leases_and_users_are_compared_after_the_same_entry_only() {
+        let odd = |name| {
+            let mut member = open(name);
+            member.source = open("small.db").source;
+            member
+        };
+        let compared = |one, other| other_leases_or_users(&one, &[other]);
+        assert!(compared(open("moved/restored"), odd("moved/restored")).is_some());
+        assert_eq!(compared(open("stopped"), open("stopped")), None);
+        assert_eq!(compared(open("killed"), odd("killed")), None);
     }
 
     #[test]

@@ -98,6 +98,12 @@ impl EtcdMember {
         self.log.as_ref().map_or(self.database, EtcdLog::end)
     }
 
+    /// The highest revision that a replay can come to: each write makes one at most.
+    pub(crate) fn revision_max(&self) -> i64 {
+        let writes = self.log.as_ref().map_or(0, EtcdLog::writes_count);
+        (self.source.import().revision).saturating_add_unsigned(writes as u64)
+    }
+
     /// The log, if it shows every entry that this member ever confirmed; otherwise why not.
     pub(crate) fn whole_log(&self) -> Result<&EtcdLog, String> {
         let log = self.log.as_ref().ok_or(NO_LOG)?;

@@ -13,7 +13,7 @@ use quoin_store::etcd_file::{Changes, Import, ImportError};
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
-    etcd_agreement::doubt,
+    etcd_agreement::{doubt, later_source},
     etcd_member::EtcdMember,
     verdict::{Electorate, Gap, Witnesses},
 };
@@ -58,9 +58,19 @@ impl EtcdPlan {
                 end.index,
                 is_whole,
                 member.database.index,
+                member.source.import().revision,
                 Reverse(id),
             )
         });
+        // A snapshot of 3.4 has no term, but its index places it among the others.
+        let last = others.iter().map(|it| it.end().index).max();
+        let is_last = |it: &EtcdMember| it.end().term == 0 && Some(it.end().index) == last;
+        let reach = |it: &EtcdMember| (it.revision_max(), it.end().index);
+        if let Some(at) = others.iter().rposition(is_last)
+            && (others.last()).is_some_and(|it| reach(it) < reach(&others[at]))
+        {
+            others[at..].rotate_left(1);
+        }
         let Some(chosen) = others.pop() else {
             return Err(OfflineError::Unusable(unusable.join("; ")).into());
         };
@@ -132,8 +142,20 @@ impl EtcdPlan {
     /// # Errors
     /// Why that cannot be proven.
     pub fn proof(&self) -> Result<String, String> {
-        let proof = prove(&self.chosen, &self.others)?;
-        doubt(&self.chosen, &self.others).map_or(Ok(proof), Err)
+        let proof = prove(&self.chosen, &self.others).map_err(|gap| {
+            match later_source(&self.chosen, &self.others) {
+                Some(later) => format!("{gap}. Also, {later}"),
+                None => gap,
+            }
+        })?;
+        self.doubt().map_or(Ok(proof), Err)
+    }
+
+    /// Why the freshest source may lack writes that another source has, or that were taken by a
+    /// quoin which fenced this etcd. Reads all databases, and blocks.
+    #[must_use]
+    pub fn doubt(&self) -> Option<String> {
+        doubt(&self.chosen, &self.others)
     }
 
     /// Makes the data directory of `founder` from the freshest source, proven or not; returns

@@ -6,7 +6,10 @@
 use std::collections::BTreeSet;
 
 use quoin_proto::{
-    etcdserverpb::{AlarmMember, AlarmType, TxnRequest, alarm_request::AlarmAction, request_op},
+    etcdserverpb::{
+        AlarmMember, AlarmType, TxnRequest, alarm_request::AlarmAction,
+        request_op::Request as Operation,
+    },
     quoinpb::command::Request,
 };
 use quoin_state::{
@@ -18,10 +21,14 @@ use quoin_state::{
 /// Before, it enforces only the alarm that was raised last and none after a disarm, and a newly
 /// raised alarm turns its checks of permissions off.
 const RELEASE_STRICT: (u32, u32) = (3, 6);
+/// Before this release, all members but the proposer leave a transaction's reads out. They apply
+/// its writes even if a read fails.
+const RELEASE_READS_EVERYWHERE: (u32, u32) = (3, 7);
 
 /// What decides how the source's release answered, as of the last replayed request.
 pub(crate) struct Refusals {
     is_strict: bool,
+    others_skip_reads: bool,
     /// The raised alarms, each with its member.
     raised: BTreeSet<(AlarmType, u64)>,
     /// The kinds that have been raised since the last moment without an alarm.
@@ -31,14 +38,16 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    /// For a database of `release` with these `alarms`.
+    /// For a database of `release` with these `alarms`. `is_alone`: etcd had one member.
     pub(crate) fn new(
         release: Option<(u32, u32)>,
+        is_alone: bool,
         alarms: impl IntoIterator<Item = AlarmMember>,
     ) -> Self {
         let raised = BTreeSet::from_iter(alarms.into_iter().map(|it| (it.alarm(), it.member_id)));
         Self {
             is_strict: release >= Some(RELEASE_STRICT),
+            others_skip_reads: !is_alone && release < Some(RELEASE_READS_EVERYWHERE),
             kinds: raised.iter().map(|it| it.0).collect(),
             raised,
             is_unchecked: false,
@@ -79,7 +88,15 @@ impl Refusals {
             {
                 false
             }
+            (
+                ApplyError::Compacted
+                | ApplyError::FutureRevision
+                | ApplyError::Auth(auth::Error::PermissionDenied),
+                Some(Request::Txn(txn)),
+            ) if self.others_skip_reads && reads_and_writes(txn) => false,
             _ if self.is_strict => true,
+            // 3.4 does not charge nested puts to its quota.
+            (ApplyError::NoSpace, Some(Request::Txn(txn))) if is_nested(txn) => false,
             (ApplyError::NoSpace | ApplyError::Corrupt, _) => self.kinds.len() < 2,
             (ApplyError::Auth(auth::Error::InvalidManagement), _) if is_grant(command) => false,
             (ApplyError::Auth(_), _) => !self.is_unchecked,
@@ -92,12 +109,25 @@ fn is_grant(command: &Envelope) -> bool {
     matches!(command.action(), Some(Action::RoleGrantPermission(_)))
 }
 
+fn operations(txn: &TxnRequest) -> impl Iterator<Item = &Operation> {
+    let both = txn.success.iter().chain(&txn.failure);
+    both.filter_map(|it| it.request.as_ref())
+}
+
+fn is_nested(txn: &TxnRequest) -> bool {
+    operations(txn).any(|it| matches!(it, Operation::RequestTxn(_)))
+}
+
+fn reads_and_writes(txn: &TxnRequest) -> bool {
+    let is_read = |it: &Operation| matches!(it, Operation::RequestRange(_));
+    operations(txn).any(is_read) && !operations(txn).all(is_read)
+}
+
 /// Whether the transaction needs a permission that older releases of etcd did not check.
 fn has_newer_checks(txn: &TxnRequest) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.any(|operation| match &operation.request {
-        Some(request_op::Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
-        Some(request_op::Request::RequestTxn(_)) => true,
+    operations(txn).any(|operation| match operation {
+        Operation::RequestPut(put) => put.prev_kv || put.lease != 0,
+        Operation::RequestTxn(_) => true,
         _ => false,
     })
 }
@@ -121,7 +151,7 @@ mod tests {
             prev_kv,
             ..PutRequest::default()
         };
-        let request = Some(request_op::Request::RequestPut(put));
+        let request = Some(Operation::RequestPut(put));
         let txn = TxnRequest {
             success: vec![RequestOp { request }],
             ..TxnRequest::default()
@@ -139,11 +169,44 @@ mod tests {
 
     #[test]
     fn a_refusal_counts_only_if_every_patch_release_shares_it() {
-        let refusals = Refusals::new(STRICT, []);
+        let refusals = Refusals::new(STRICT, false, []);
         assert!(refusals.is_shared(&txn(false), &DENIED));
         assert!(!refusals.is_shared(&txn(true), &DENIED));
         let limit = auth::Error::Limit { what: "", max: 1 };
         assert!(!refusals.is_shared(&txn(false), &limit.into()));
+    }
+
+    #[test]
+    fn a_transaction_that_failed_here_may_have_been_applied_elsewhere() {
+        let with = |operation| {
+            let operations = [Operation::RequestPut(PutRequest::default()), operation];
+            let success = operations.map(|it| RequestOp { request: Some(it) }).into();
+            let txn = TxnRequest {
+                success,
+                ..TxnRequest::default()
+            };
+            Envelope::client(None, Request::Txn(txn))
+        };
+        let reading = with(Operation::RequestRange(Default::default()));
+        let is_shared = |release, is_alone, command: &Envelope, error| {
+            Refusals::new(release, is_alone, []).is_shared(command, &error)
+        };
+        assert!(!is_shared(
+            Some((3, 6)),
+            false,
+            &reading,
+            ApplyError::Compacted
+        ));
+        assert!(is_shared(
+            Some((3, 6)),
+            true,
+            &reading,
+            ApplyError::Compacted
+        ));
+        assert!(is_shared(STRICT, false, &reading, ApplyError::Compacted));
+        assert!(is_shared(LAX, false, &reading, ApplyError::NoSpace));
+        let nested = with(Operation::RequestTxn(Default::default()));
+        assert!(!is_shared(LAX, true, &nested, ApplyError::NoSpace));
     }
 
     #[test]
@@ -154,7 +217,7 @@ mod tests {
                 member_id: 1,
                 alarm: Nospace.into(),
             };
-            let mut refusals = Refusals::new(release, [stored]);
+            let mut refusals = Refusals::new(release, false, [stored]);
             let invalid = auth::Error::InvalidManagement.into();
             assert_eq!(refusals.is_shared(&grant, &invalid), is_strict);
             for (action, kind, is_checked, is_enforced) in [

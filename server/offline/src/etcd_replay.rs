@@ -46,7 +46,8 @@ pub(crate) fn replay(
         founder,
         source.file.path(),
     )?;
-    let mut refusals = Refusals::new(release, source.import().alarms());
+    let is_alone = source.import().old_member_ids.len() == 1;
+    let mut refusals = Refusals::new(release, is_alone, source.import().alarms());
     for entry in log.tail.iter().filter(|entry| entry.is_request) {
         apply(&mut replay, &mut refusals, log, entry).map_err(|error| {
             let (index, reason) = (entry.index, error_chain(&*error));

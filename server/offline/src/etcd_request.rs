@@ -14,8 +14,8 @@ use prost::{
 use quoin_proto::{
     authpb::User,
     etcdserverpb::{
-        AuthUserAddRequest, AuthUserChangePasswordRequest, LeaseGrantRequest, TxnRequest,
-        request_op,
+        AlarmRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, LeaseGrantRequest,
+        TxnRequest, request_op,
     },
     quoinpb::{LeaseCheckpoints, command::Request},
 };
@@ -70,6 +70,11 @@ pub(crate) fn translate(
     };
     let command = |(field, body)| command(field, body, caller, header.request_id, term, auth);
     Ok(found.map(command).transpose()?.flatten())
+}
+
+/// The request, if it is one that raises or disarms an alarm.
+pub(crate) fn alarm_in(encoded: Bytes) -> Option<AlarmRequest> {
+    OnlyAlarm::decode(encoded).ok()?.alarm
 }
 
 fn command(
@@ -197,6 +202,12 @@ struct Header {
     user: String,
     #[prost(uint64, tag = "3")]
     auth_revision: u64,
+}
+
+#[derive(Message)]
+struct OnlyAlarm {
+    #[prost(message, optional, tag = "10")]
+    alarm: Option<AlarmRequest>,
 }
 
 const FIELD_HEADER: u32 = 100;

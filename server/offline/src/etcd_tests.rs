@@ -207,12 +207,21 @@ fn a_directory_that_cannot_be_adopted_whole_is_left_as_it_is() {
     assert!(refusal(&data, &[ADOPT]).contains("cannot be read to its end"));
     fs::copy(recorded("moved/busy").join(SEGMENT), &segment).unwrap();
     assert!(refusal(&data, &[ADOPT]).contains("check --wal-dir"));
-    fs::copy(recorded("moved/m1").join(SEGMENT), &segment).unwrap();
     let foreign = plan(&[data.path()]).map(|it| it.report());
     let foreign = foreign.unwrap_err().to_string();
     assert!(foreign.contains("no member in common"), "{foreign}");
     fs::remove_file(&segment).unwrap();
     assert!(refusal(&data, &[ADOPT]).contains("log was not found"));
+}
+
+#[test]
+fn a_restored_database_does_not_take_another_clusters_log() {
+    for other in ["killed", "moved/m1", "moved/busy"] {
+        let data = copy_of("moved/restored");
+        fs::copy(recorded(other).join(SEGMENT), data.path().join(SEGMENT)).unwrap();
+        let refusal = plan(&[data.path()]).map(|it| it.report()).unwrap_err();
+        assert!(refusal.to_string().contains("no member in common"));
+    }
 }
 
 #[test]

@@ -143,13 +143,16 @@ impl Target {
         if sources.len() > 1 {
             log::console("comparing the members' keys and values", &[]);
         }
-        let proof = plan.proof();
-        let changes = self.changes(proof.is_err() && !plan.has_only_snapshots());
-        let note = match proof {
-            Ok(proof) => format!("Proven: no acknowledged write is missing: {proof}."),
-            Err(_) if plan.has_only_snapshots() => {
-                "Writes that etcd took after this snapshot are not imported.".to_owned()
-            }
+        let verdict = if plan.has_only_snapshots() {
+            let note = "Writes that etcd took after this snapshot are not imported.";
+            plan.doubt().map_or(Ok(note.to_owned()), Err)
+        } else {
+            let proof = plan.proof();
+            proof.map(|it| format!("Proven: no acknowledged write is missing: {it}."))
+        };
+        let changes = self.changes(verdict.is_err());
+        let note = match verdict {
+            Ok(note) => note,
             Err(gap) if self.accepts_missing_writes => {
                 format!("Warning: acknowledged writes may be missing: {gap}.")
             }
@@ -247,6 +250,9 @@ impl Target {
                 &kept,
             );
         }
+        if !import.corrupt_member_ids().all(is_old) {
+            log::console(FENCED, &[]);
+        }
         if import.has_auth {
             let text = match self.accepts_no_auth {
                 true => "authentication is kept switched on but is NOT enforced",
@@ -279,6 +285,8 @@ impl Target {
     }
 }
 
+const FENCED: &str = "warning: the file has the alarm CORRUPT for no member, which is how quoin \
+                      fences an etcd; if so, that cluster has later writes";
 /// Ids come from peer URLs and token: with the same ones, an old member passes for a new one.
 const SAME_IDS: &str = "members have the ids that they had in the old cluster: never start one \
     on its old data again, it could replace what is restored; another --initial-cluster-token \

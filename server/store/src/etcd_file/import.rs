@@ -6,6 +6,8 @@
 //! its own. The result is a snapshot stream, which the receiver of every other
 //! snapshot checks and writes.
 
+use std::hash::Hash as _;
+
 use bytes::Bytes;
 use prost::Message;
 use quoin_base::revision::Revision;
@@ -71,6 +73,26 @@ impl Import {
         self.alarms()
             .filter(|it| it.alarm() == AlarmType::Corrupt)
             .map(|it| it.member_id)
+    }
+
+    /// A hash of the leases' ids, the users with their roles, the roles' names and the auth
+    /// revision. It leaves out what sound members differ in, such as 3.4's hashes of passwords.
+    #[must_use]
+    pub fn outline(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        for (table, key, value) in &self.rows {
+            let roles = || User::decode(value.clone()).unwrap_or_default().roles;
+            match table {
+                Table::Lease | Table::AuthRoles => (table.number(), key).hash(&mut hasher),
+                Table::AuthUsers => (key, roles()).hash(&mut hasher),
+                // Releases begin to count at 0 or at 1.
+                Table::Auth if key == AUTH_REVISION && value[..] > 1_u64.to_be_bytes()[..] => {
+                    value.hash(&mut hasher);
+                }
+                _ => {}
+            }
+        }
+        hasher.digest()
     }
 
     /// Reads everything but the history, which may be large.

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::file::Walk;
 use super::layout::{CLUSTER, CLUSTER_VERSION, CONF_STATE, MEMBERS};
+use super::log::EtcdLog;
 use super::raft_snapshot::ConfState;
 use super::{EtcdFile, ImportError};
 use crate::backend::Applied;
@@ -58,6 +59,14 @@ impl Description {
             release: None,
             conf_state: None,
         }
+    }
+
+    /// Whether the members may be unknown to `log`, even if that is the database's own: etcd has
+    /// not applied its founders yet, or a restore before 3.5 has left the old cluster's.
+    pub(super) fn may_list_others_than(&self, log: &EtcdLog) -> bool {
+        let is_restored = log.marks_from(1).any(|it| it.index == log.founders_count());
+        self.position.index <= log.founders_count()
+            && (self.members.is_empty() || is_restored && self.release < Some((3, 5)))
     }
 
     pub(super) fn member(&self, id: u64) -> Option<&Member> {

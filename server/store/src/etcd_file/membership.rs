@@ -98,8 +98,9 @@ impl Membership {
         let voter_sets = voter_sets.collect();
         let run = runs.into_iter().next().ok_or(UnknownMembership::Database)?;
         let is_known = |id| run.end.members.contains_key(id) || run.end.removed.contains(id);
-        let is_young = database.position.index <= log.founders_count();
-        if !is_young && !database.members.iter().any(|member| is_known(&member.id)) {
+        if !database.may_list_others_than(log)
+            && !database.members.iter().any(|member| is_known(&member.id))
+        {
             return Err(UnknownMembership::Foreign);
         }
         let mut members: Vec<_> = run.end.members.into_values().collect();
