@@ -224,7 +224,8 @@ impl Findings {
                 "damaged",
                 format!("{name} cannot read all its data"),
                 "check its disk, and aim 'quoinctl endpoint hashkv' at it, which reads its data. \
-                 If it is then quarantined, repair it; if none can take over, restore a backup. \
+                 If that succeeds, run 'quoinctl defrag' at it. \
+                 If it is quarantined instead, repair it; if none can take over, restore a backup. \
                  docs/corruption.md says when you can give up only the unreadable keys instead",
             );
         }

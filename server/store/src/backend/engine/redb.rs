@@ -19,7 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use quoin_base::contained;
 use redb::{
     CompactionMode, Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase,
-    ReadableTable, TableDefinition, WriteTransaction,
+    ReadableTable, StorageError, TableDefinition, WriteTransaction,
 };
 
 use super::block_storage::{Access, BLOCK_FILE, BlockStorage, DiskFile};
@@ -87,7 +87,7 @@ impl OpenEngine for RedbOpener {
                 path,
                 table: "free pages",
                 key: "any".to_owned(),
-                reason: "checksum mismatch; a restart rebuilds that record".to_owned(),
+                reason: "checksum mismatch; `quoinctl defrag` writes a sound file".to_owned(),
             });
         }
         let file = uncached()?;
@@ -175,7 +175,16 @@ impl RedbOpener {
             .set_cache_size(self.cache_bytes_max)
             .set_check_integrity_on_open(verifies)
             .create_with_backend(storage)
-            .map_err(failed(operation))
+            .map_err(|error| match error {
+                // A start relies on our own checksums, and so survives a flipped one of redb's.
+                DatabaseError::Storage(StorageError::Corrupted(reason)) if verifies => {
+                    let advice = "if a member still starts on it, `quoinctl defrag` at that \
+                                  member may write a sound file";
+                    StorageError::Corrupted(format!("{reason}; {advice}")).into()
+                }
+                error => error,
+            })
+            .map_err(failed::<DatabaseError>(operation))
     }
 }
 
