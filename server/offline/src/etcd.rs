@@ -62,7 +62,7 @@ impl EtcdError {
 #[derive(Debug)]
 pub struct EtcdSource {
     pub(crate) file: EtcdFile,
-    import: Import,
+    pub(crate) import: Import,
     /// On NFS and FUSE, the directory of an unlinked file can go only after the file is closed.
     pub(crate) scratch: Option<crate::Unfinished>,
 }

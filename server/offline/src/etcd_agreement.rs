@@ -6,8 +6,13 @@
 use std::collections::BTreeSet;
 
 use quoin_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
+use quoin_store::etcd_file::release_of;
 
-use crate::{etcd_member::EtcdMember, etcd_request::alarm_in};
+use crate::{
+    etcd_member::EtcdMember,
+    etcd_refusal::may_split,
+    etcd_request::{alarm_in, txn_in},
+};
 
 /// Why the database of `chosen` may lack what its log or another source has.
 pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
@@ -15,7 +20,37 @@ pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String
         .or_else(|| other_revision(chosen, others))
         .or_else(|| later_source(chosen, others))
         .or_else(|| other_leases_or_users(chosen, others))
+        .or_else(|| unordered_snapshots(chosen, others))
+        .or_else(|| unseen_split(chosen, others))
         .or_else(|| other_values(chosen, others))
+}
+
+/// A transaction that `chosen` may have failed alone, and that no other database shows yet.
+fn unseen_split(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let release = release_of(&chosen.source.file).ok().flatten();
+    let confirmed = others.iter().map(|it| it.database.index).max()?;
+    let logs = others.iter().filter_map(|it| it.log.as_ref());
+    let mut entries = logs.flat_map(|log| log.tail.iter().map(move |entry| (log, entry)));
+    let (_, entry) = entries.find(|(log, entry)| {
+        let txn = || txn_in(log.request(entry).ok()?);
+        (confirmed + 1..=chosen.database.index).contains(&entry.index)
+            && txn().is_some_and(|txn| may_split(release, &txn))
+    })?;
+    Some(format!(
+        "entry {} reads a past revision and writes, which members of this etcd may apply \
+         differently, and only {} has stored the result; start all members once more, put any \
+         key, stop them with SIGTERM, and try again",
+        entry.index,
+        chosen.path.display()
+    ))
+}
+
+/// The first and the last revision that both databases have.
+pub(crate) fn overlap(one: &EtcdMember, other: &EtcdMember) -> Option<(i64, i64)> {
+    let (mine, theirs) = (one.source.import(), other.source.import());
+    let from = (mine.compact_revision.max(theirs.compact_revision)).unwrap_or(0);
+    let to = mine.revision.min(theirs.revision);
+    (from <= to).then_some((from, to))
 }
 
 /// The alarm CORRUPT, unless it is known to concern another member than `chosen`.
@@ -95,12 +130,29 @@ fn other_values(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
 
 /// Whether the two databases differ at a revision that neither has compacted.
 fn differ(one: &EtcdMember, other: &EtcdMember) -> bool {
-    let (mine, theirs) = (one.source.import(), other.source.import());
-    let from = (mine.compact_revision.max(theirs.compact_revision)).unwrap_or(0);
-    let to = mine.revision.min(theirs.revision);
-    let hash = |of: &EtcdMember| of.source.file.hash_between(from, to).ok();
-    // A damaged history is no evidence. If it is the chosen one, the import fails on it.
-    from <= to && hash(one).zip(hash(other)).is_some_and(|(a, b)| a != b)
+    overlap(one, other).is_some_and(|(from, to)| {
+        let hash = |of: &EtcdMember| of.source.file.hash_between(from, to).ok();
+        // A damaged history is no evidence. If it is the chosen one, the import fails on it.
+        hash(one).zip(hash(other)).is_some_and(|(a, b)| a != b)
+    })
+}
+
+/// Snapshots at one revision that differ otherwise. Their positions do not show which is later,
+/// because those begin anew at a restore, and 3.4 does not move them for a lease.
+fn unordered_snapshots(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let own = chosen.source.import();
+    let other = others.iter().find(|it| {
+        let theirs = it.source.import();
+        (own.has_hash && theirs.has_hash)
+            && own.revision == theirs.revision
+            && own.outline() != theirs.outline()
+    })?;
+    Some(format!(
+        "{} and {} are at the same revision, but differ in leases, users or roles; give only the \
+         one that was saved later",
+        chosen.path.display(),
+        other.path.display()
+    ))
 }
 
 fn other_revision(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
@@ -191,6 +243,14 @@ mod tests {
     fn a_snapshot_beyond_the_freshest_log_is_noticed() {
         let found = doubt(&open("moved/m1"), &[open("small.db")]).unwrap();
         assert!(found.contains("small.db is at revision 19"), "{found}");
+    }
+
+    #[test]
+    fn snapshots_at_one_revision_must_have_the_same_leases_and_users() {
+        let mut other = open("moved/busy.db");
+        other.source.import.revision = 19;
+        assert!(unordered_snapshots(&open("small.db"), &[other]).is_some());
+        assert_eq!(doubt(&open("small.db"), &[open("small.db")]), None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use quoin_store::etcd_file::{Changes, Import, ImportError};
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
-    etcd_agreement::{doubt, later_source},
+    etcd_agreement::{doubt, later_source, overlap},
     etcd_member::EtcdMember,
     verdict::{Electorate, Gap, Witnesses},
 };
@@ -42,7 +42,7 @@ impl EtcdPlan {
         for (path, wal_directory) in sources {
             match EtcdMember::open(path, wal_directory.as_deref(), check, key) {
                 Ok(member) => others.push(member),
-                Err(EtcdError::Import(error)) if !matches!(error, ImportError::Io { .. }) => {
+                Err(EtcdError::Import(error)) if is_damage(&error) => {
                     let reason = error_chain(&error);
                     unusable.push(format!("{}: not usable: {reason}", path.display()));
                 }
@@ -113,6 +113,15 @@ impl EtcdPlan {
             );
         }
         lines.push(taken);
+        for other in self.others.iter().filter(|it| it.log.is_none()) {
+            if overlap(&self.chosen, other).is_none() {
+                lines.push(format!(
+                    "Warning: {} has no revision in common with it, so only their positions say \
+                     which is later. If etcd was restored in between, give the later one alone.",
+                    other.path.display()
+                ));
+            }
+        }
         lines
     }
 
@@ -176,6 +185,15 @@ impl EtcdPlan {
     fn members(&self) -> impl Iterator<Item = &EtcdMember> {
         std::iter::once(&self.chosen).chain(self.others.iter().rev())
     }
+}
+
+/// Whether the source is lost, as opposed to one that the operator can still make readable.
+fn is_damage(error: &ImportError) -> bool {
+    use quoin_store::encryption::Error::{MissingKey, WrongKey};
+    !matches!(
+        error,
+        ImportError::Io { .. } | ImportError::Sealed(MissingKey { .. } | WrongKey { .. })
+    )
 }
 
 /// Why `chosen` holds every acknowledged write, or why that cannot be proven.

@@ -123,6 +123,14 @@ fn reads_and_writes(txn: &TxnRequest) -> bool {
     operations(txn).any(is_read) && !operations(txn).all(is_read)
 }
 
+/// Whether members of `release` apply `txn` differently if a revision that it reads is gone.
+pub(crate) fn may_split(release: Option<(u32, u32)>, txn: &TxnRequest) -> bool {
+    let is_past = |it: &Operation| matches!(it, Operation::RequestRange(it) if it.revision > 0);
+    release < Some(RELEASE_READS_EVERYWHERE)
+        && reads_and_writes(txn)
+        && operations(txn).any(is_past)
+}
+
 /// Whether the transaction needs a permission that older releases of etcd did not check.
 fn has_newer_checks(txn: &TxnRequest) -> bool {
     operations(txn).any(|operation| match operation {
@@ -134,7 +142,7 @@ fn has_newer_checks(txn: &TxnRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quoin_proto::etcdserverpb::{AlarmRequest, PutRequest, RequestOp};
+    use quoin_proto::etcdserverpb::{AlarmRequest, PutRequest, RangeRequest, RequestOp};
 
     use super::{
         AlarmAction::{Activate, Deactivate},
@@ -205,6 +213,15 @@ mod tests {
         ));
         assert!(is_shared(STRICT, false, &reading, ApplyError::Compacted));
         assert!(is_shared(LAX, false, &reading, ApplyError::NoSpace));
+        let splits = |release, revision| {
+            let range = RangeRequest {
+                revision,
+                ..RangeRequest::default()
+            };
+            let command = with(Operation::RequestRange(range));
+            matches!(&command.request, Some(Request::Txn(txn)) if may_split(release, txn))
+        };
+        assert!(splits(LAX, 2) && !splits(LAX, 0) && !splits(STRICT, 2));
         let nested = with(Operation::RequestTxn(Default::default()));
         assert!(!is_shared(LAX, true, &nested, ApplyError::NoSpace));
     }

@@ -74,7 +74,13 @@ pub(crate) fn translate(
 
 /// The request, if it is one that raises or disarms an alarm.
 pub(crate) fn alarm_in(encoded: Bytes) -> Option<AlarmRequest> {
-    OnlyAlarm::decode(encoded).ok()?.alarm
+    Glimpse::decode(encoded).ok()?.alarm
+}
+
+/// The request, if it is a transaction.
+pub(crate) fn txn_in(encoded: Bytes) -> Option<TxnRequest> {
+    let body = Glimpse::decode(encoded).ok()?.txn?;
+    Some(DeepTxn::decode(body).ok()?.0)
 }
 
 fn command(
@@ -204,8 +210,11 @@ struct Header {
     auth_revision: u64,
 }
 
+/// The kinds of request that are examined without a replay.
 #[derive(Message)]
-struct OnlyAlarm {
+struct Glimpse {
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    txn: Option<Bytes>,
     #[prost(message, optional, tag = "10")]
     alarm: Option<AlarmRequest>,
 }

@@ -49,9 +49,8 @@ impl History {
             Some(base) => Membership::derive(&base, &log, database),
             None => Err(UnknownMembership::NoSnapshot),
         };
-        let is_listed = database.member(log.member_id).is_some()
-            || database.members.is_empty()
-            || database.may_list_others_than(&log);
+        let is_listed =
+            database.member(log.member_id).is_some() || database.may_list_others_than(&log);
         // Without the membership, only the log's own id ties it to the database.
         let membership = membership.map_err(|unknown| match is_listed || log.member_id == 0 {
             true => unknown,

@@ -62,11 +62,12 @@ impl Description {
     }
 
     /// Whether the members may be unknown to `log`, even if that is the database's own: etcd has
-    /// not applied its founders yet, or a restore before 3.5 has left the old cluster's.
+    /// applied nothing yet, or the restore of etcdctl 3.4 has left the old cluster's.
     pub(super) fn may_list_others_than(&self, log: &EtcdLog) -> bool {
-        let is_restored = log.marks_from(1).any(|it| it.index == log.founders_count());
-        self.position.index <= log.founders_count()
-            && (self.members.is_empty() || is_restored && self.release < Some((3, 5)))
+        // Only later tools record the voters in the mark of their snapshot.
+        let mut old_marks = log.marks_from(1).filter(|it| it.conf_state.is_none());
+        let index = self.position.index;
+        index == 0 || index == log.founders_count() && old_marks.any(|it| it.index == index)
     }
 
     pub(super) fn member(&self, id: u64) -> Option<&Member> {

@@ -163,6 +163,9 @@ impl Segment {
     }
 }
 
+/// etcd begins a new segment right after the write that reaches this length.
+const SEGMENT_BYTES: u64 = 64_000_000;
+
 /// Progress through the log.
 struct Scan {
     log: EtcdLog,
@@ -192,6 +195,11 @@ impl Scan {
         loop {
             let prefix = take(8)?;
             let word = prefix.first_chunk().map(|word| u64::from_le_bytes(*word));
+            if is_last && prefix.is_empty() && self.offset >= SEGMENT_BYTES {
+                return Err(io::Error::other(
+                    "it is full, and the next segment is missing",
+                ));
+            }
             if self.offset > 0 && (prefix.is_empty() || word == Some(0)) {
                 // Only preallocated space may follow the last record.
                 let is_hole = take(SECTOR_BYTES)?.iter().any(|byte| *byte != 0);

@@ -67,6 +67,19 @@ fn the_writes_that_a_killed_etcd_has_in_its_log_alone_are_counted() {
 }
 
 #[test]
+fn a_full_segment_is_not_the_end_of_a_log() {
+    let entry = Entry {
+        kind: 0,
+        term: 1,
+        index: 1,
+        data: vec![0; SEGMENT_BYTES as usize].into(),
+    };
+    let full = framed(&mut 0, [(RECORD_ENTRY, entry.encode_to_vec())]);
+    let checked = check(&[(FIRST, &full)], 1);
+    assert!(checked.contains("the next segment is missing"), "{checked}");
+}
+
+#[test]
 fn damage_never_hides_writes_and_a_torn_write_is_none() {
     let whole = fs::read(member("killed").join("wal").join(FIRST)).unwrap();
     // The database has all but the last put, so that any record that is skipped would hide it.
