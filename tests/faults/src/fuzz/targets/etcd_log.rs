@@ -139,8 +139,9 @@ fn seeds() -> Vec<Vec<u8>> {
             .for_each(|record| put_part(&mut input, record));
         input
     };
+    // The made-up database has other members, so it fits this log only before the first entry.
     let raw = [
-        &[IS_RAW, 1, 0, 0, 0],
+        &[IS_RAW, 0, 0, 0, 0],
         RECORDED.get(..1500).unwrap_or_default(),
     ]
     .concat();
