@@ -134,13 +134,15 @@ impl Examination {
 }
 
 /// Segments are preallocated, so space follows the last frame unless that filled its segment to
-/// the byte. Without that space nothing shows that the frame was the last one.
+/// the byte. Without that space only the watermark shows that the frame was the last one.
 fn check_ends(scan: &Scan, segments: &BTreeMap<u64, Arc<Segment>>) -> Result<(), Error> {
     let tail = scan.tail.as_ref();
     let (last, end) = tail.map_or((0, HEADER_BYTES), |(last, end, _)| (last.sequence, *end));
     for (sequence, segment) in segments.range(last..) {
         let offset = if *sequence == last { end } else { HEADER_BYTES };
-        if SegmentReader::open(segment)?.ends_within_frame(offset)? {
+        if !scan.ends_at_watermark(segment, offset)
+            && SegmentReader::open(segment)?.ends_within_frame(offset)?
+        {
             let what = "the file ends without its preallocated space, like an unfinished copy";
             return Err(Error::corruption(&segment.path, offset, what));
         }

@@ -391,6 +391,16 @@ impl Scan {
         }
     }
 
+    /// Whether the writer has recorded that `segment` has this length, and its last frame `end`.
+    pub(crate) fn ends_at_watermark(&self, segment: &Segment, end: u64) -> bool {
+        let found = Watermark {
+            sequence: segment.sequence,
+            end,
+            file_bytes: segment.extent(),
+        };
+        self.watermark == Some(found)
+    }
+
     /// Nothing may be missing before the oldest entry.
     pub(crate) fn check_first(&self, oldest: &Path) -> Result<(), Error> {
         let first = self.table.first();

@@ -128,3 +128,26 @@ fn a_copy_that_was_broken_off_and_lacks_entries_is_never_whole() {
     }
     assert!(lossy_count > 50, "{lossy_count}");
 }
+
+#[test]
+fn a_closed_log_is_whole_however_little_room_its_segment_has_left() {
+    let mut full_count = 0;
+    for length in (3900..4100).step_by(8) {
+        let directory = tempfile::tempdir().unwrap();
+        let config = Config {
+            group_bytes_max: 8 << 10,
+            ..small_config(directory.path())
+        };
+        let (log, _) = Log::open(Arc::new(FileStorage), config).unwrap();
+        let (mut entry, waiter) = (harness::entry(1, 3), harness::Waiter::new());
+        entry.payload = vec![0xab; length].into();
+        log.append(&[entry], waiter.completion());
+        waiter.wait().unwrap();
+        log.close().unwrap();
+        let found = Examination::open(directory.path()).unwrap();
+        assert!(found.cut_off().is_none(), "{length}");
+        let bytes = fs::read(directory.path().join("0000000000000001.wal")).unwrap();
+        full_count += u32::from(bytes[bytes.len() - 32..].contains(&0xab));
+    }
+    assert!(full_count > 0);
+}
