@@ -15,7 +15,7 @@ pub enum Part {
     Apply,
     /// The thread that writes the log.
     Log,
-    /// The thread that writes the state.
+    /// The thread that writes the state, and any that reads it from the disk.
     Backend,
 }
 

@@ -27,7 +27,7 @@ pub(super) fn export(
     metrics.add_source(
         SourceKind::Gauge,
         "quoin_backend_step_seconds",
-        "How long the backend's present checkpoint or other step on disk has taken; 0 if idle.",
+        "How long the backend's present checkpoint, read or other step has taken; 0 if idle.",
         &[],
         move || step_time().as_secs_f64(),
     );

@@ -12,10 +12,17 @@ use super::{ReadTransaction, error::Error, handle::Backend};
 const POOL_DRIFT_BYTES: u64 = 16 << 20;
 
 impl Backend {
-    /// Tells how long the checkpoint thread has been at its step, without keeping the backend open.
+    /// Tells how long the checkpoint thread has been at its step, or any thread at a read if that
+    /// is longer, without keeping the backend open.
     pub fn step_timer(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
-        let began = self.shared().step_began.clone();
-        move || began.lock().map(|it| it.elapsed()).unwrap_or_default()
+        let (began, reads) = (
+            self.shared().step_began.clone(),
+            self.shared().reads.clone(),
+        );
+        move || {
+            let step = began.lock().map(|it| it.elapsed());
+            step.unwrap_or_default().max(reads.longest())
+        }
     }
 
     /// The bytes that count against the quota, from counters and without a lock.

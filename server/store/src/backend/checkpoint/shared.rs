@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use quoin_base::contained;
 use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 use tokio::sync::{Notify, watch};
@@ -29,6 +30,7 @@ use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
 use crate::backend::format::table::Table;
 use crate::backend::view::cold::ColdStore;
+use crate::backend::view::read_timer::ReadTimer;
 use crate::backend::view::read_view::View;
 use crate::backend::view::segment::Arena;
 
@@ -95,6 +97,7 @@ pub(crate) struct Shared {
     pub(crate) is_verified: AtomicBool,
     /// When the checkpoint thread began its task; `None` while it waits for one.
     pub(crate) step_began: Arc<Mutex<Option<std::time::Instant>>>,
+    pub(crate) reads: Arc<ReadTimer>,
 }
 
 impl Shared {
@@ -145,6 +148,7 @@ impl Shared {
             scrubbed: Arc::default(),
             is_verified: AtomicBool::new(false),
             step_began: Arc::default(),
+            reads: Arc::default(),
         }
     }
 
@@ -172,7 +176,7 @@ impl Shared {
             self.state.remove_all(&*self.opener)?;
             return Ok(checkpointer);
         };
-        let cold = Arc::new(self.open_cold_store(&current)?);
+        let cold = self.open_cold_store(&current)?;
         failpoint!("backend-open-before-load");
         let loaded = recovery::load(&cold)?;
         let found = loaded.meta.identity;
@@ -198,7 +202,7 @@ impl Shared {
         Ok(checkpointer)
     }
 
-    fn open_cold_store(&self, current: &Current) -> Result<ColdStore, Error> {
+    fn open_cold_store(&self, current: &Current) -> Result<Arc<ColdStore>, Error> {
         if current.engine != self.opener.name() {
             return Err(Error::WrongEngine {
                 path: self.state.root().to_owned(),
@@ -213,15 +217,27 @@ impl Shared {
             text
         )));
         quoin_raft::storage::check_anchors(&path).map_err(Error::io("open", &path))?;
+        let store = |engine| Arc::new(self.cold_store(engine, path.clone(), current.generation));
         if !self.config.verifies_files {
-            let cold = self.cold_store(self.opener.open(&path)?, path.clone(), current.generation);
+            let cold = store(self.opener.open(&path)?);
             if recovery::read_meta(&cold)?.0.has_inventory {
                 return Ok(cold);
             }
             // An older release wrote it: only the engine can prove that no row is lost.
         }
-        let engine = self.opener.open_verified(&path)?;
-        Ok(self.cold_store(engine, path, current.generation))
+        let refusal = match self.opener.open_verified(&path) {
+            Ok(engine) => return Ok(store(engine)),
+            Err(error) if error.is_proven_damage() => error,
+            Err(error) => return Err(error),
+        };
+        // The bit may have flipped in a checksum of the engine. A member would start and pass
+        // its scrub, so the tools accept the same proof: the inventory and our own checksums.
+        let proven = contained::run(|| {
+            let cold = store(self.opener.open(&path).ok()?);
+            let has_inventory = recovery::load(&cold).ok()?.meta.has_inventory;
+            has_inventory.then_some(cold)
+        });
+        proven.ok().flatten().ok_or(refusal)
     }
 
     /// An empty engine in a new state directory, which goes with the last use of
@@ -244,7 +260,9 @@ impl Shared {
 
     fn cold_store(&self, engine: Arc<dyn Engine>, path: PathBuf, generation: u64) -> ColdStore {
         let cache = self.config.block_cache_bytes_max;
-        ColdStore::new(engine, Arc::clone(&self.opener), path, generation, cache)
+        let mut cold = ColdStore::new(engine, Arc::clone(&self.opener), path, generation, cache);
+        cold.reads = Arc::clone(&self.reads);
+        cold
     }
 
     /// As `create_cold_store`, for the blocks of `other` under the same ids.

@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::thread;
 
 use parking_lot::Mutex;
-use quoin_base::contained;
 use redb::{ReadOnlyTable, ReadableTable, ReadableTableMetadata};
 
 use super::RowKey;
+use super::redb_nowait::alone;
 use crate::backend::format::block::BLOCK_BYTES_MAX;
 
 /// A smaller read is no block's.
@@ -103,7 +103,7 @@ pub(super) fn beside_scan<T>(
         let (first, last) = (table.first().ok()??.0, table.last().ok()??.0);
         Some(RowKey::from_bytes(first.value())?.id..RowKey::from_bytes(last.value())?.id)
     };
-    let Ok(Some(ids)) = contained::run(ids) else {
+    let Ok(Some(ids)) = alone(ids) else {
         return scan();
     };
     let share = ids.end.saturating_sub(ids.start) / SCANNERS_COUNT;
@@ -122,7 +122,7 @@ pub(super) fn beside_scan<T>(
                 rows.map_or(0, |rows| rows.map_while(Result::ok).count())
             };
             let thread = thread::Builder::new().name("read-ahead".to_owned());
-            drop(thread.spawn_scoped(scope, move || drop(by_extents(|| contained::run(touch)))));
+            drop(thread.spawn_scoped(scope, move || drop(by_extents(|| alone(touch)))));
         }
         by_extents(scan)
     })

@@ -10,6 +10,8 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::{Deref, DerefMut};
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,12 +21,12 @@ use parking_lot::{Mutex, RwLock};
 use quoin_base::contained;
 use redb::{
     CompactionMode, Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase,
-    ReadableTable, StorageError, TableDefinition, WriteTransaction,
+    ReadableTable, TableDefinition, WriteTransaction,
 };
 
 use super::block_storage::{Access, BLOCK_FILE, BlockStorage, DiskFile};
-use super::redb_nowait::{self, NowaitFile};
-use super::redb_system;
+use super::redb_nowait::{self, Failure, NowaitFile};
+use super::redb_system::{self, Committer};
 use super::redb_uncached::UncachedFile;
 use super::state_directory::sync_directory;
 use super::write_behind::WriteBehind;
@@ -87,7 +89,8 @@ impl OpenEngine for RedbOpener {
                 path,
                 table: "free pages",
                 key: "any".to_owned(),
-                reason: "checksum mismatch; `quoinctl defrag` writes a sound file".to_owned(),
+                reason: "checksum mismatch; the member's next start rebuilds that record"
+                    .to_owned(),
             });
         }
         let file = uncached()?;
@@ -134,12 +137,13 @@ impl RedbOpener {
         Ok(file)
     }
 
-    /// As `open_verified`, on other storage than a plain file.
-    pub(super) fn open_verified_on(
+    /// As `open` or `open_verified`, on other storage than a plain file.
+    pub(super) fn open_on(
         &self,
         storage: impl redb::StorageBackend,
+        verifies: bool,
     ) -> Result<Arc<dyn Engine>, Error> {
-        let database = self.database_on(storage, true, "open")?;
+        let database = self.database_on(storage, verifies, "open")?;
         Ok(Arc::new(RedbEngine::new(database)))
     }
 
@@ -157,11 +161,10 @@ impl RedbOpener {
         operation: &'static str,
     ) -> Result<RedbEngine, Error> {
         let file = NowaitFile::new(file).map_err(failed(operation))?;
-        let has_nowait = Arc::clone(&file.is_supported);
-        Ok(RedbEngine {
-            has_nowait,
-            ..RedbEngine::new(self.database_on(file, verifies, operation)?)
-        })
+        let shared = (Arc::clone(&file.is_supported), Arc::clone(&file.committer));
+        let mut engine = RedbEngine::new(self.database_on(file, verifies, operation)?);
+        (engine.has_nowait, engine.committer) = shared;
+        Ok(engine)
     }
 
     fn database_on(
@@ -175,16 +178,7 @@ impl RedbOpener {
             .set_cache_size(self.cache_bytes_max)
             .set_check_integrity_on_open(verifies)
             .create_with_backend(storage)
-            .map_err(|error| match error {
-                // A start relies on our own checksums, and so survives a flipped one of redb's.
-                DatabaseError::Storage(StorageError::Corrupted(reason)) if verifies => {
-                    let advice = "if a member still starts on it, `quoinctl defrag` at that \
-                                  member may write a sound file";
-                    StorageError::Corrupted(format!("{reason}; {advice}")).into()
-                }
-                error => error,
-            })
-            .map_err(failed::<DatabaseError>(operation))
+            .map_err(failed(operation))
     }
 }
 
@@ -209,17 +203,36 @@ pub(in crate::backend) fn redb_on(
 struct RedbEngine {
     /// The blocks of the last commit, for `try_read_block`: beginning a transaction can
     /// wait for the writer. Absent during a commit, so that it keeps no page from reuse.
-    /// Dropped before `database`.
     blocks: RwLock<Option<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
     /// Whether the storage is a `NowaitFile` that works.
     has_nowait: Arc<AtomicBool>,
+    /// Shared with the storage, if that is a file.
+    committer: Arc<Committer>,
     /// Shared by reads and the writer; taken exclusively by `reclaim`.
-    database: RwLock<Database>,
+    database: RwLock<Open>,
     transaction: Mutex<Transaction>,
     /// Only for a new file, which may receive a snapshot.
     behind: Option<WriteBehind>,
     is_failed: AtomicBool,
     has_committed: AtomicBool,
+}
+
+/// A database that the engine takes out when it is dropped.
+#[derive(Debug)]
+struct Open(Option<Database>);
+
+impl Deref for Open {
+    type Target = Database;
+
+    fn deref(&self) -> &Database {
+        self.0.as_ref().expect("the engine is not dropped")
+    }
+}
+
+impl DerefMut for Open {
+    fn deref_mut(&mut self) -> &mut Database {
+        self.0.as_mut().expect("the engine is not dropped")
+    }
 }
 
 /// The changes since the last commit.
@@ -237,7 +250,8 @@ impl RedbEngine {
         Self {
             blocks: RwLock::default(),
             has_nowait: Arc::default(),
-            database: RwLock::new(database),
+            committer: Arc::default(),
+            database: RwLock::new(Open(Some(database))),
             transaction: Mutex::default(),
             behind: None,
             is_failed: AtomicBool::new(false),
@@ -262,7 +276,7 @@ impl RedbEngine {
         if self.has_nowait.load(Ordering::Relaxed) {
             let database = self.database.read();
             let open = || database.begin_read().ok()?.open_table(BLOCKS).ok();
-            let blocks = contained::run(open).ok().flatten();
+            let blocks = redb_nowait::alone(open).ok().flatten();
             *self.blocks.write() = blocks;
         }
     }
@@ -314,6 +328,24 @@ impl RedbEngine {
     }
 }
 
+impl Drop for RedbEngine {
+    fn drop(&mut self) {
+        *self.blocks.get_mut() = None;
+        self.transaction.get_mut().0 = None;
+        let database = self.database.get_mut().0.take();
+        // redb commits once more when it is dropped, unless its thread is unwinding.
+        if *self.has_committed.get_mut() {
+            self.committer.run(|| drop(database));
+        } else {
+            // There is nothing to save, and the caller may just have refused the file as damaged.
+            let _ = contained::run(|| {
+                let _database = database;
+                resume_unwind(Box::new(()))
+            });
+        }
+    }
+}
+
 impl Engine for RedbEngine {
     fn write(&self, changes: Vec<Change>) -> Result<(), Error> {
         self.with_transaction(|transaction| {
@@ -356,7 +388,8 @@ impl Engine for RedbEngine {
             return Ok(());
         };
         *self.blocks.write() = None;
-        let result = transaction.commit().map_err(failed("commit"));
+        let result = self.committer.run(|| transaction.commit());
+        let result = result.map_err(failed("commit"));
         match result {
             Ok(()) => {
                 self.has_committed.store(true, Ordering::Relaxed);
@@ -438,10 +471,8 @@ impl Engine for RedbEngine {
 
     fn reclaim(&self) -> Result<(), Error> {
         *self.blocks.write() = None;
-        self.database
-            .write()
-            .compact(CompactionMode::Balanced)
-            .map_err(failed("compact"))?;
+        let compact = || self.database.write().compact(CompactionMode::Balanced);
+        self.committer.run(compact).map_err(failed("compact"))?;
         // redb's own commits lack `quick_repair`, and its walk after a crash refuses any damage.
         let committed = self.begin()?.commit().map_err(failed("commit"));
         committed.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?;
@@ -453,11 +484,14 @@ impl Engine for RedbEngine {
 /// Runs a read on the way to `key`. redb does not verify the pages that a read passes, and
 /// panics at one that it cannot parse.
 fn contain<T>(key: &[u8], read: impl FnOnce() -> T) -> Result<T, Error> {
-    contained::run(read).map_err(|panic| Error::Corrupt {
-        path: FILE_NAME.into(),
-        table: "redb page",
-        key: format!("{key:02x?}"),
-        reason: format!("redb cannot parse it: {panic}"),
+    redb_nowait::alone(read).map_err(|failure| match failure {
+        Failure::Io(error) => Error::engine(NAME, "read")(error),
+        Failure::Panic(panic) => Error::Corrupt {
+            path: FILE_NAME.into(),
+            table: "redb page",
+            key: format!("{key:02x?}"),
+            reason: format!("redb cannot parse it: {panic}"),
+        },
     })
 }
 
@@ -476,7 +510,8 @@ fn rows_of(table: EngineTable) -> Rows {
 fn failed<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> Error {
     move |error| match error.into() {
         redb::Error::Io(error) => Error::engine(NAME, operation)(error),
-        // An error of the system's kind, so that it is not taken for damage.
+        // Errors of the system's kind, so that they are not taken for damage.
+        error @ redb::Error::PreviousIo => Error::engine(NAME, operation)(io::Error::other(error)),
         redb::Error::DatabaseAlreadyOpen => Error::engine(NAME, operation)(io::Error::new(
             io::ErrorKind::ResourceBusy,
             "another process has the state open; stop it, or give this member its own --data-dir",
@@ -496,21 +531,5 @@ const META: Rows = TableDefinition::new("meta");
 const META_KEY: &[u8] = b"meta";
 
 #[cfg(test)]
-mod tests {
-    use std::os::fd::OwnedFd;
-
-    use super::*;
-
-    #[test]
-    fn a_failed_background_sync_fails_the_commit() {
-        let storage = redb::backends::InMemoryBackend::new();
-        let mut engine = RedbEngine::new(Database::builder().create_with_backend(storage).unwrap());
-        engine.commit(b"first").unwrap();
-        // A pipe cannot be synced.
-        let (_reader, writer) = io::pipe().unwrap();
-        engine.behind = Some(WriteBehind::new(OwnedFd::from(writer).into()));
-        engine.write_behind().unwrap();
-        assert!(engine.commit(b"second").is_err());
-        assert!(matches!(engine.commit(b"third"), Err(Error::Closed)));
-    }
-}
+#[path = "redb_tests.rs"]
+mod tests;

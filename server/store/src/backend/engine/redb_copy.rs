@@ -109,7 +109,12 @@ impl OpenEngine for Opener {
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
         let file = RedbOpener::existing_file(directory)?;
-        self.redb.open_verified_on(self.copy.wrap(file))
+        self.redb.open_on(self.copy.wrap(file), false)
+    }
+
+    fn open_verified(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        let file = RedbOpener::existing_file(directory)?;
+        self.redb.open_on(self.copy.wrap(file), true)
     }
 }
 

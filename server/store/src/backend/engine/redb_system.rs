@@ -4,14 +4,17 @@
 //! own check reads the whole file. But it can be confined to one tree, by a header that shows no
 //! other. The system tree holds nothing that redb cannot derive from the data tree.
 //!
-//! Source: redb's design document, file format 3.
+//! A start drops a damaged tree, and a commit that would read one fails. The offsets are those of
+//! redb's file format 3.
 
 use std::cell::Cell;
 use std::io;
 use std::ops::Bound::Unbounded;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 
+use parking_lot::Mutex;
 use quoin_base::contained;
 use redb::{BackendError, Database, DatabaseError, StorageBackend, StorageError};
 use xxhash_rust::xxh3::xxh3_128;
@@ -29,16 +32,22 @@ enum Tree {
 
 impl Header {
     /// `None` unless redb would trust the system tree. It judges any other header itself.
-    fn read(storage: &impl StorageBackend) -> Option<Self> {
+    fn read(storage: &impl StorageBackend) -> Result<Option<Self>, redb::Error> {
         let mut header = Self([0; HEADER_BYTES]);
-        storage.read(0, &mut header.0).ok()?;
+        match storage.read(0, &mut header.0) {
+            Ok(()) => {}
+            Err(BackendError::Io(error)) if is_refusal(&error) => {
+                return Err(redb::Error::Io(error));
+            }
+            Err(_) => return Ok(None),
+        }
         let is_two_phase = header.0[FLAGS_OFFSET] & FLAG_TWO_PHASE != 0;
         let (fields, checksum) = header.primary();
         let is_trusted = is_two_phase
             && fields[0] == FORMAT
             && fields[Tree::System as usize] != 0
             && *checksum == xxh3_128(fields).to_le_bytes();
-        is_trusted.then_some(header)
+        Ok(is_trusted.then_some(header))
     }
 
     /// The fields of the last commit's slot, and their checksum.
@@ -88,13 +97,52 @@ impl<S: StorageBackend> StorageBackend for Masked<S> {
     }
 }
 
-/// Whether redb would load a system tree that fails its checksums. Nobody may commit meanwhile.
+/// The thread that is committing, until it first reads from the file.
+///
+/// Only commits read the system tree. While redb has it cached, damage on the disk does no harm,
+/// and the member stays up to be repaired.
+#[derive(Debug, Default)]
+pub(super) struct Committer(Mutex<Option<ThreadId>>);
+
+impl Committer {
+    /// Runs `commit` on the current thread.
+    pub(super) fn run<T>(&self, commit: impl FnOnce() -> T) -> T {
+        *self.0.lock() = Some(thread::current().id());
+        let result = commit();
+        *self.0.lock() = None;
+        result
+    }
+
+    /// To be called before each read of `storage`.
+    ///
+    /// # Errors
+    ///
+    /// The read is a commit's, and the system tree is damaged. redb then writes nothing more.
+    pub(super) fn admit_read(&self, storage: &Arc<impl StorageBackend>) -> io::Result<()> {
+        let is_own = |id: &mut ThreadId| *id == thread::current().id();
+        if self.0.lock().take_if(is_own).is_none() {
+            return Ok(());
+        }
+        match is_damaged(storage) {
+            Ok(false) => Ok(()),
+            // Not `InvalidData`, for which the operator is told to replace the member.
+            Ok(true) => Err(io::Error::other(
+                "the record of free pages is damaged; check the disk and start the member again, \
+                 which rebuilds the record and loses nothing",
+            )),
+            Err(redb::Error::Io(error)) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+}
+
+/// Whether redb would load a system tree that fails its checksums. No commit may end meanwhile.
 ///
 /// # Errors
 ///
 /// The system refuses a read.
 pub(super) fn is_damaged(storage: &Arc<impl StorageBackend>) -> Result<bool, redb::Error> {
-    let Some(header) = Header::read(&**storage) else {
+    let Some(header) = Header::read(&**storage)? else {
         return Ok(false);
     };
     let (storage, header) = (Arc::clone(storage), header.without(Tree::Data));
@@ -114,6 +162,9 @@ pub(super) fn is_damaged(storage: &Arc<impl StorageBackend>) -> Result<bool, red
     };
     match contained::run(verify) {
         Ok(Ok(_) | Err(DatabaseError::RepairAborted)) => Ok(false),
+        Ok(Err(DatabaseError::Storage(StorageError::Io(error)))) if is_refusal(&error) => {
+            Err(redb::Error::Io(error))
+        }
         // The caller's own open reports what is wrong with the header or the file's length.
         _ if !has_begun.get() => Ok(false),
         Ok(Err(DatabaseError::Storage(StorageError::Corrupted(_)))) | Err(_) => Ok(true),
@@ -138,7 +189,7 @@ pub(super) fn drop_if_damaged<S: StorageBackend>(storage: S) -> Result<S, redb::
     };
     let storage = Arc::new(storage);
     if is_damaged(&storage)?
-        && let Some(header) = Header::read(&*storage)
+        && let Some(header) = Header::read(&*storage)?
     {
         tracing::warn!("redb's record of free pages is damaged, and is rebuilt from the data");
         let written = storage.write(0, &header.without(Tree::System).0);
@@ -148,6 +199,11 @@ pub(super) fn drop_if_damaged<S: StorageBackend>(storage: S) -> Result<S, redb::
         storage.unlock_range(Unbounded, Unbounded).map_err(system)?;
     }
     Ok(Arc::into_inner(storage).expect("the check has closed its database"))
+}
+
+/// Whether the system has refused a read, as opposed to the file being too short.
+fn is_refusal(error: &io::Error) -> bool {
+    error.raw_os_error().is_some()
 }
 
 fn system(error: BackendError) -> redb::Error {

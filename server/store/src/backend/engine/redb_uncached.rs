@@ -59,7 +59,7 @@ impl StorageBackend for UncachedFile {
     }
 
     /// An open rewrites the header and never reads it back, so that write is dropped. Any
-    /// other fails, which ends the commit that redb attempts when it is closed.
+    /// other fails.
     fn write(&self, offset: u64, _: &[u8]) -> Result<(), BackendError> {
         match offset {
             0 => Ok(()),

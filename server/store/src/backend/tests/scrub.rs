@@ -152,6 +152,40 @@ fn a_flipped_bit_in_the_record_of_free_pages_is_found_and_repaired_by_a_start() 
 }
 
 #[test]
+fn what_a_member_starts_on_and_scrubs_opens_for_the_offline_tools() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.open();
+    for index in 1..=3 {
+        commit(&backend, index);
+        wait(backend.checkpoint()).unwrap();
+    }
+    backend.close().unwrap();
+    drop(backend);
+    let path = place.directory.path().join("state-1/state.redb");
+    let sound = fs::read(&path).unwrap();
+    let mut config = scrubbing(&place);
+    config.verifies_files = true;
+    let mut refused_count = 0;
+    // redb's branch pages, in which the first child's checksum begins at byte 8.
+    for start in (0..sound.len()).step_by(4096).filter(|at| sound[*at] == 2) {
+        let (mut bytes, copy) = (sound.clone(), tempfile::NamedTempFile::new().unwrap());
+        bytes[start + 8] ^= 1;
+        fs::write(&copy, &bytes).unwrap();
+        let mut redb = redb::Builder::new();
+        refused_count += u32::from(redb.set_check_integrity_on_open(true).open(&copy).is_err());
+        fs::write(&path, &bytes).unwrap();
+        let backend = place.try_open(config.clone()).unwrap();
+        pass(&backend);
+        check_kept(&backend, 3);
+        backend.close().unwrap();
+    }
+    assert!(refused_count > 1, "a branch of each tree");
+    fs::write(&path, sound).unwrap();
+    assert!(rot(place.directory.path(), b"key-377") > 0);
+    assert!(place.try_open(config).unwrap_err().is_damage());
+}
+
+#[test]
 fn a_clean_pass_clears_a_refused_read_but_not_rot() {
     let place = Place::new(EngineKind::Redb);
     let backend = place.try_open(scrubbing(&place)).unwrap();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
@@ -426,7 +427,8 @@ impl Drop for Staging {
             && let Err(error) = self.commit(None)
         {
             let path = self.cold.path().display();
-            tracing::warn!(%path, %error, "cannot close a state that was received in part");
+            let error = error_chain(&error);
+            tracing::warn!(%path, error, "cannot close a state that was received in part");
         }
     }
 }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::block_cache::BlockCache;
 use super::block_file::BlockFile;
+use super::read_timer::ReadTimer;
 use crate::backend::engine::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use crate::backend::engine::{ALLOCATOR_STATE, Change, Engine, EngineTable, OpenEngine, RowKey};
 use crate::backend::error::{Error, READ_FAILED};
@@ -30,6 +31,8 @@ pub(crate) struct ColdStore {
     file: OnceLock<BlockFile>,
     /// Shared with the store that these blocks were moved from.
     pub(super) cache: Arc<BlockCache>,
+    /// Shared with the backend's other stores.
+    pub(in crate::backend) reads: Arc<ReadTimer>,
     path: PathBuf,
     /// Who made the engine, and removes it.
     opener: Arc<dyn OpenEngine>,
@@ -56,6 +59,7 @@ impl ColdStore {
             engine: Some(engine),
             file: OnceLock::new(),
             cache,
+            reads: Arc::default(),
             path,
             opener,
             generation,
@@ -299,8 +303,7 @@ impl ColdStore {
     pub(crate) fn blob(&self, table: EngineTable, id: u64, bytes: u32) -> Result<Bytes, Error> {
         let engine = self.engine()?;
         let part = |part| {
-            engine
-                .read(table, RowKey { id, part })
+            (self.reads.time(|| engine.read(table, RowKey { id, part })))
                 .map_err(|error| self.unreadable(error))?
                 .ok_or_else(|| self.corrupt(table, id, "a part is missing"))
         };

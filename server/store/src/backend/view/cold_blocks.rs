@@ -63,7 +63,8 @@ impl ColdStore {
     pub(crate) fn block_uncached(&self, entry: &BlockEntry) -> Result<Block, Error> {
         let id = entry.id;
         if let Some(file) = self.file() {
-            return file.block(id, Wait::Allowed).map_err(self.read_failed(id));
+            let read = self.reads.time(|| file.block(id, Wait::Allowed));
+            return read.map_err(self.read_failed(id));
         }
         let bytes = self.blob(EngineTable::Block, id, entry.block_bytes)?;
         Block::parse(bytes, entry).map_err(self.bad_block(id))
@@ -86,7 +87,11 @@ impl ColdStore {
         slot: Slot,
         wait: Wait,
     ) -> Result<Bytes, Error> {
-        file.record(id, slot, wait).map_err(self.read_failed(id))
+        let read = || file.record(id, slot, wait).map_err(self.read_failed(id));
+        match wait {
+            Wait::Allowed => self.reads.time(read),
+            Wait::Never => read(),
+        }
     }
 
     /// Reads and verifies the stored layout of a block; `None` without a block file.
