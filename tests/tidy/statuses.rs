@@ -26,7 +26,7 @@ fn errors_for_clients_are_made_in_one_place() {
 const READERS: [&str; 4] = ["code", "message", "from_error", "from_header_map"];
 
 /// Apart from `error` and `status`, these are clients themselves, or only record a status.
-const MAKERS: [&str; 7] = [
+const MAKERS: [&str; 8] = [
     "server/src/bootstrap/registry/session",
     "server/src/gateway/error",
     "server/src/local/demonstration",
@@ -34,4 +34,5 @@ const MAKERS: [&str; 7] = [
     "server/src/service/observers/observation",
     "server/src/service/status",
     "server/src/service/status/moving",
+    "server/src/service/status/times",
 ];

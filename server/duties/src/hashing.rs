@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quoin_base::blocking;
+use quoin_base::error_chain::error_chain;
 use quoin_state::agreement::{Agreement, value_of};
 use tokio::{sync::oneshot, time::Instant};
 
@@ -108,7 +109,11 @@ impl Hashing {
                     let _ = done.send((index, value));
                 }
             }
-            Err(error) => tracing::error!(%error, index, "cannot hash what is stored"),
+            Err(error) => tracing::error!(
+                error = error_chain(&error),
+                index,
+                "cannot hash what is stored"
+            ),
         });
         self.under_way = Some(hashed);
     }

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use quoin_base::error_chain::error_chain;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_store::backend::{self, Backend};
 
@@ -43,7 +44,7 @@ pub(super) async fn defragment(backend: &Backend) -> Result<bool, backend::Error
     let Err(error) = backend.defragment().await else {
         return Ok(true);
     };
-    tracing::warn!(%error, "cannot defragment");
+    tracing::warn!(error = error_chain(&error), "cannot defragment");
     backend.failure().map_or(Ok(false), Err)
 }
 

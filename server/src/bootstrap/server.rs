@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use quoin_base::error_chain::error_chain;
 use quoin_base::{blocking, config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_duties::Publisher;
 use quoin_duties::archive::Archive;
@@ -547,7 +548,10 @@ impl Server {
         // Not on this task, so that a second signal is heard while the disk is waited for.
         let closed = blocking::spawn(move || backend.close()).await;
         if let Ok(Err(error)) = closed {
-            tracing::warn!(%error, "the last checkpoint failed; the log has everything");
+            tracing::warn!(
+                error = error_chain(&error),
+                "the last checkpoint failed; the log has everything"
+            );
         }
         self.context.tasks.join(patience).await;
         let observers = Arc::clone(&self.context.observers);

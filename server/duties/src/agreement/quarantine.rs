@@ -8,6 +8,7 @@
 
 use std::io;
 
+use quoin_base::error_chain::error_chain;
 use quoin_proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::{Quarantine as QuarantineCommand, command::Request},
@@ -76,7 +77,7 @@ impl AgreementDuty {
         if !std::mem::replace(is_told, true) {
             tracing::error!(
                 "local-member-id" = format!("{:x}", self.member_id),
-                %damage,
+                damage = error_chain(damage),
                 "this member cannot read all that it has stored: check its disk"
             );
         }

@@ -62,6 +62,10 @@ impl RepairService {
         if divergence.is_of_hash {
             self.verify_stored(installed_index).await?;
         }
+        if let Some(damage) = context.backend.damage() {
+            // The disk still fails, and the member would be quarantined again at once.
+            return Err(status::internal(&damage));
+        }
         self.release().await?;
         context.metrics.digest.repairs_total.inc();
         tracing::info!(

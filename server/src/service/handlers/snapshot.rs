@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, TryStreamExt, stream};
+use quoin_base::error_chain::error_chain;
 use quoin_proto::etcdserverpb::SnapshotResponse;
 use quoin_state::agreement::Divergence;
 use quoin_store::bbolt::WriteError;
@@ -160,7 +161,7 @@ fn send(
             );
         }
         Err(error) => {
-            tracing::error!(%error, "snapshot not sent");
+            tracing::error!(error = error_chain(&error), "snapshot not sent");
             // Whether or not somebody is left to be told.
             let _ = pieces.put(Some(Err(status::internal(&error))));
         }

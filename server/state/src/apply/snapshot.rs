@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{LogId, SnapshotSink, SnapshotSource, StateMachineError};
@@ -15,8 +16,9 @@ use crate::agreement::Quarantine;
 use crate::cluster;
 use crate::moving::MoveMark;
 
-fn failed(error: impl std::fmt::Display) -> StateMachineError {
-    StateMachineError::new(error.to_string())
+/// openraft keeps only an error's text, so that has to include the causes.
+fn failed(error: impl std::error::Error) -> StateMachineError {
+    StateMachineError::new(error_chain(&error))
 }
 
 fn raft_applied(position: &Recovered) -> quoin_raft::Applied {
@@ -199,7 +201,8 @@ impl Applier {
         self.check_dispensable()?;
         let log_id = applied.log_id.unwrap_or_default();
         let marked = self.state.agreement.copy().set(log_id.index);
-        marked.map_err(|error| failed(format!("cannot write the file COPIED: {error}")))?;
+        let unmarked = |error| format!("cannot write the file COPIED: {error}");
+        marked.map_err(unmarked).map_err(StateMachineError::new)?;
         self.entered_term = None;
         self.state.store.hold_readers();
         failpoint!("apply-install-before-backend", |text| Err(
@@ -238,5 +241,19 @@ impl Applier {
         self.parts.applied.publish(log_id.index, log_id.term);
         tracing::info!(snapshot_index = log_id.index, "applied snapshot");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_fatal_error_of_the_backend_keeps_its_cause() {
+        let error = quoin_store::backend::Error::Engine {
+            engine: "redb",
+            operation: "commit",
+            source: std::sync::Arc::new(std::io::Error::other("bad sector")),
+        };
+        let text = super::failed(error).to_string();
+        assert!(text.ends_with("cannot commit: bad sector"), "{text}");
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{encode_varint, encoded_len_varint};
+use quoin_base::error_chain::error_chain;
 use quoin_base::key_range::KeyRange;
 use quoin_failpoint::planted;
 use quoin_store::mvcc::{Event, EventKind};
@@ -112,7 +113,11 @@ impl RevisionEvents {
             Some(Ok(previous)) => previous,
             None | Some(Err(HistoryError::Compacted)) => None,
             Some(Err(error)) => {
-                tracing::error!(revision = self.revision, %error, "previous pair is unreadable");
+                tracing::error!(
+                    revision = self.revision,
+                    error = error_chain(&error),
+                    "previous pair is unreadable"
+                );
                 return None;
             }
         };

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use bytes::Bytes;
+use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
 use quoin_failpoint::{failpoint, planted};
 
@@ -115,7 +116,10 @@ impl Active {
                 Ok(false) => {}
                 // The backend has noted the damage. Removal needs no values and goes on.
                 Err(error) => {
-                    tracing::warn!(%error, "cannot hash the records of a compaction");
+                    tracing::warn!(
+                        error = error_chain(&error),
+                        "cannot hash the records of a compaction"
+                    );
                     self.hasher = None;
                 }
             }

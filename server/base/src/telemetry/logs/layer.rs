@@ -268,6 +268,18 @@ mod tests {
     }
 
     #[test]
+    fn an_error_is_logged_with_its_causes() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("cannot commit")]
+        struct Failed(#[source] std::io::Error);
+        let error = Failed(std::io::Error::other("bad sector"));
+        let written = lines(LogLevel::Info, LogFormat::Json, || {
+            tracing::error!(error = &error as &dyn std::error::Error, "failed");
+        });
+        assert!(written[0].contains("cannot commit: bad sector"));
+    }
+
+    #[test]
     fn console_lines_are_tab_separated() {
         let written = lines(LogLevel::Info, LogFormat::Console, || {
             tracing::info!(path = "rst", took = "7s", "restoring\nsnapshot");
