@@ -79,13 +79,7 @@ impl AuditLog {
 
     /// Queues one line, which has no line feed.
     pub fn write(&self, line: &[u8]) {
-        let mut queue = self.shared.queue.lock();
-        let is_late = |since: Instant| since.elapsed() > BLOCKED_TIMEOUT;
-        if !queue.has_failed && queue.writing_since.is_some_and(is_late) {
-            queue.has_failed = true;
-            let report = || tracing::error!("cannot write the audit log; the file blocks");
-            MutexGuard::unlocked(&mut queue, report);
-        }
+        let mut queue = self.checked_queue();
         // Once a line is lost, so are all until the thread takes the queue: the gap has one place.
         if queue.lost_count > 0 || queue.lines.len() > QUEUE_BYTES_MAX {
             queue.lost_count += 1;
@@ -106,7 +100,19 @@ impl AuditLog {
 
     /// Whether lines wait for a file that takes none. A restart would lose them.
     pub fn is_failing(&self) -> bool {
-        self.shared.queue.lock().has_failed
+        self.checked_queue().has_failed
+    }
+
+    /// A thread that is blocked cannot say so itself.
+    fn checked_queue(&self) -> MutexGuard<'_, Queue> {
+        let mut queue = self.shared.queue.lock();
+        let is_late = |since: Instant| since.elapsed() > BLOCKED_TIMEOUT;
+        if !queue.has_failed && queue.writing_since.is_some_and(is_late) {
+            queue.has_failed = true;
+            let report = || tracing::error!("cannot write the audit log; the file blocks");
+            MutexGuard::unlocked(&mut queue, report);
+        }
+        queue
     }
 
     /// Writes and syncs what is queued, and ends the thread. Blocks for up to [`CLOSE_TIMEOUT`].
@@ -169,8 +175,8 @@ impl Writer {
         let mut written = 0;
         while written < lines.len() {
             let followed = self.follow_path();
-            if matches!(followed, Ok(true)) {
-                // A line that the old file has in part goes whole into the new one.
+            if written > 0 && (matches!(followed, Ok(true)) || self.is_empty()) {
+                // A line that a rotation took away in part goes whole into the new file.
                 let end = lines[..written].iter().rposition(|byte| *byte == b'\n');
                 written = end.map_or(0, |end| end + 1);
             }
@@ -196,6 +202,11 @@ impl Writer {
             tracing::info!("the audit log is written again");
         }
         true
+    }
+
+    /// Whether the file has been truncated, as logrotate's `copytruncate` does.
+    fn is_empty(&self) -> bool {
+        (self.file.metadata()).is_ok_and(|it| it.is_file() && it.len() == 0)
     }
 
     /// Opens the path anew if the file was rotated or removed. Returns whether it did.
@@ -240,6 +251,21 @@ mod tests {
         for expected in ["torn\nline\n", "torn\nline\nline\n"] {
             AuditLog::open(&path).unwrap().write(b"line");
             assert_eq!(fs::read_to_string(&path).unwrap(), expected);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_pipe_that_is_not_read_is_reported_without_a_further_line() {
+        use std::os::fd::AsRawFd as _;
+        let (_reader, writer) = io::pipe().unwrap();
+        let path = format!("/proc/self/fd/{}", writer.as_raw_fd());
+        let log = AuditLog::open(Path::new(&path)).unwrap();
+        log.write(&vec![b'x'; 2 << 20]);
+        let began = Instant::now();
+        while !log.is_failing() {
+            assert!(began.elapsed() < Duration::from_secs(60), "no failure");
+            std::thread::sleep(BATCH_PAUSE);
         }
     }
 
