@@ -185,7 +185,14 @@ fn founder(
                 .to_owned(),
         ));
     }
-    if !log.is_restored() && alarm_against(etcd, &[]).is_some() {
+    let has_alarm = alarm_against(etcd, &[]).is_some();
+    if has_alarm && log.is_restored() {
+        // The operator has chosen this snapshot, as for `quoinctl snapshot restore`.
+        tracing::warn!(
+            "the restored snapshot has the alarm CORRUPT, which is how quoin fences an etcd; if \
+             it did, that cluster has later writes"
+        );
+    } else if has_alarm {
         return Err(refused(
             "this etcd has the alarm CORRUPT. If quoin has fenced it, that cluster has the later \
              writes, so export from there. Otherwise restore a snapshot, or take the data as it \

@@ -20,7 +20,7 @@ pub(crate) fn doubt(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String
         .or_else(|| other_revision(chosen, others))
         .or_else(|| later_source(chosen, others))
         .or_else(|| other_leases_or_users(chosen, others))
-        .or_else(|| unordered_snapshots(chosen, others))
+        .or_else(|| uncontained_snapshot(chosen, others))
         .or_else(|| unseen_split(chosen, others))
         .or_else(|| other_values(chosen, others))
 }
@@ -46,7 +46,7 @@ fn unseen_split(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
 }
 
 /// The first and the last revision that both databases have.
-pub(crate) fn overlap(one: &EtcdMember, other: &EtcdMember) -> Option<(i64, i64)> {
+fn overlap(one: &EtcdMember, other: &EtcdMember) -> Option<(i64, i64)> {
     let (mine, theirs) = (one.source.import(), other.source.import());
     let from = (mine.compact_revision.max(theirs.compact_revision)).unwrap_or(0);
     let to = mine.revision.min(theirs.revision);
@@ -137,22 +137,26 @@ fn differ(one: &EtcdMember, other: &EtcdMember) -> bool {
     })
 }
 
-/// Snapshots at one revision that differ otherwise. Their positions do not show which is later,
-/// because those begin anew at a restore, and 3.4 does not move them for a lease.
-fn unordered_snapshots(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
-    let own = chosen.source.import();
-    let other = others.iter().find(|it| {
-        let theirs = it.source.import();
-        (own.has_hash && theirs.has_hash)
-            && own.revision == theirs.revision
-            && own.outline() != theirs.outline()
-    })?;
-    Some(format!(
-        "{} and {} are at the same revision, but differ in leases, users or roles; give only the \
-         one that was saved later",
-        chosen.path.display(),
-        other.path.display()
-    ))
+/// A snapshot with something that `chosen` may lack. Positions and revisions do not show which is
+/// later: one that was saved after the restore of an earlier state looks just like an older one.
+fn uncontained_snapshot(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
+    let outline = |it: &EtcdMember| (it.source.import().outline(), it.source.import().auth_hash());
+    let mut unlogged = (others.iter()).filter(|it| it.log.is_none() || chosen.log.is_none());
+    unlogged.find_map(|other| {
+        let difference = if overlap(chosen, other).is_none() {
+            "have no revision in common"
+        } else if outline(chosen) != outline(other) {
+            "differ in leases, users or roles"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{} and {} {difference}, and nothing shows whether etcd was restored in between; give \
+             only the one that was saved later",
+            chosen.path.display(),
+            other.path.display()
+        ))
+    })
 }
 
 fn other_revision(chosen: &EtcdMember, others: &[EtcdMember]) -> Option<String> {
@@ -246,11 +250,38 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_at_one_revision_must_have_the_same_leases_and_users() {
+    fn a_snapshot_is_passed_over_only_for_one_that_contains_it() {
+        let later = |compact_revision, has_other_auth: bool| {
+            let mut later = open("small.db");
+            later.source.import.revision = 40;
+            later.source.import.compact_revision = Some(compact_revision);
+            later.source.import.has_auth ^= has_other_auth;
+            uncontained_snapshot(&later, &[open("small.db")])
+        };
+        assert_eq!(later(19, false), None);
+        assert!(later(20, false).unwrap().contains("no revision in common"));
+        assert!(later(19, true).unwrap().contains("differ in leases, users"));
         let mut other = open("moved/busy.db");
         other.source.import.revision = 19;
-        assert!(unordered_snapshots(&open("small.db"), &[other]).is_some());
+        assert!(
+            doubt(&open("small.db"), &[other])
+                .unwrap()
+                .contains("saved later")
+        );
         assert_eq!(doubt(&open("small.db"), &[open("small.db")]), None);
+    }
+
+    #[test]
+    fn snapshots_with_different_passwords_are_not_ordered() {
+        let mut changed = open("small.db");
+        let mut bytes = std::fs::read(changed.source.file.path()).unwrap();
+        for at in 0..bytes.len() - 20 {
+            bytes[at + 19] ^= u8::from(bytes[at..].starts_with(b"$2a$"));
+        }
+        let copy = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&copy, bytes).unwrap();
+        changed.source = EtcdSource::open(copy.path(), HashCheck::Skipped).unwrap();
+        assert!(uncontained_snapshot(&changed, &[open("small.db")]).is_some());
     }
 
     #[test]

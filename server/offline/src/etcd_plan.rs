@@ -13,7 +13,7 @@ use quoin_store::etcd_file::{Changes, Import, ImportError};
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
-    etcd_agreement::{doubt, later_source, overlap},
+    etcd_agreement::{doubt, later_source},
     etcd_member::EtcdMember,
     verdict::{Electorate, Gap, Witnesses},
 };
@@ -113,15 +113,6 @@ impl EtcdPlan {
             );
         }
         lines.push(taken);
-        for other in self.others.iter().filter(|it| it.log.is_none()) {
-            if overlap(&self.chosen, other).is_none() {
-                lines.push(format!(
-                    "Warning: {} has no revision in common with it, so only their positions say \
-                     which is later. If etcd was restored in between, give the later one alone.",
-                    other.path.display()
-                ));
-            }
-        }
         lines
     }
 

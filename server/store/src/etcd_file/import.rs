@@ -75,11 +75,13 @@ impl Import {
             .map(|it| it.member_id)
     }
 
-    /// A hash of the leases' ids, the users with their roles, the roles' names and the auth
-    /// revision. It leaves out what sound members differ in, such as 3.4's hashes of passwords.
+    /// A hash of the leases' ids, the users with their roles, the roles' names, the auth revision
+    /// and whether authentication is on. It leaves out what sound members differ in, such as 3.4's
+    /// hashes of passwords.
     #[must_use]
     pub fn outline(&self) -> u64 {
         let mut hasher = Xxh3::new();
+        self.has_auth.hash(&mut hasher);
         for (table, key, value) in &self.rows {
             let roles = || User::decode(value.clone()).unwrap_or_default().roles;
             match table {
@@ -90,6 +92,18 @@ impl Import {
                     value.hash(&mut hasher);
                 }
                 _ => {}
+            }
+        }
+        hasher.digest()
+    }
+
+    /// A hash of the users and roles as they are stored, with passwords and permissions.
+    #[must_use]
+    pub fn auth_hash(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        for (table, key, value) in &self.rows {
+            if matches!(table, Table::AuthUsers | Table::AuthRoles) {
+                (table.number(), key, value).hash(&mut hasher);
             }
         }
         hasher.digest()
