@@ -28,6 +28,7 @@ pub struct StateExport {
     /// The log is whole and in the state to its end: nothing that the member had is missing.
     pub is_whole: bool,
     was_disputed: bool,
+    is_left_behind: bool,
 }
 
 impl StateExport {
@@ -42,7 +43,10 @@ impl StateExport {
     ) -> Result<Self, OfflineError> {
         let plan = Plan::make(std::slice::from_ref(source), work_directory, told)?;
         let (is_quarantined, was_disputed) = (plan.has_quarantined(), plan.was_disputed());
+        let is_left_behind = plan.has_left_behind();
         let (report, state) = plan.into_state()?;
+        let mut voters = state.members().into_iter().filter(|it| !it.is_learner);
+        let is_left_behind = is_left_behind || !voters.any(|it| it.id == report.member_id);
         if is_quarantined {
             return Err(OfflineError::Unusable(report.damage.join("; ")));
         }
@@ -51,6 +55,7 @@ impl StateExport {
             uncommitted_count: state.last.index.saturating_sub(report.committed_index),
             is_whole: report.is_log_sound && state.last == report.last,
             was_disputed,
+            is_left_behind,
             damage: report.damage,
             state,
         })
@@ -62,9 +67,28 @@ impl StateExport {
         self.was_disputed
     }
 
+    /// Whether its cluster took writes without it: it is a learner, had not finished joining, or
+    /// was removed or halted.
+    #[doc(hidden)]
+    pub fn is_left_behind(&self) -> bool {
+        self.is_left_behind
+    }
+
+    /// Whether it has no history, lease or user. A standby before its first copy looks the same.
+    #[doc(hidden)]
+    pub fn is_blank(&self) -> bool {
+        self.state.is_blank()
+    }
+
+    /// Whether a standby could have been promoted in its cluster's place.
+    #[doc(hidden)]
+    pub fn has_had_standby(&self) -> bool {
+        self.state.has_had_standby()
+    }
+
     /// Whether its cluster had other members, which may have later writes.
     pub fn has_peers(&self) -> bool {
-        self.state.members().len() > 1
+        self.is_left_behind || self.state.members().len() > 1
     }
 
     /// Whether another cluster took the writes, or was about to.

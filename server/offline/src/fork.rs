@@ -4,11 +4,9 @@
 //! Raft's log matching or leader completeness. Source: Raft paper, figure 3.
 
 use bytes::Bytes;
-use quoin_base::markers::{HALTED, TOLD_REMOVED};
 use quoin_raft::{Applied, LogExamination, LogId, Payload, Quorums};
 use quoin_store::mvcc::lineage::{Ancestry, Point};
 
-use crate::set_aside::is_set_aside;
 use crate::survivor::{History, Survivor};
 use crate::{Report, state::State};
 
@@ -50,7 +48,7 @@ pub(crate) fn doubt(
 ) -> Option<String> {
     survivors.iter().find_map(|survivor| {
         let path = survivor.report.directory.display();
-        if survivor.member_directory.join(HALTED).exists() {
+        if survivor.was_halted() {
             return Some(format!(
                 "{path} was halted, because its cluster has gone on without it; \
                  if its file HALTED says that it has replaced a lost directory, leave it out"
@@ -58,7 +56,10 @@ pub(crate) fn doubt(
         }
         if !is_compared(freshest, survivor) {
             let advice = match survivor.log {
-                None => "name its log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost",
+                None => {
+                    "name its log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost; leave it out \
+                     if its member was only waiting to join"
+                }
                 Some(_) => {
                     "leave it out only if it was never forced and no volume is an older copy"
                 }
@@ -68,8 +69,7 @@ pub(crate) fn doubt(
             ));
         }
         if is_in(newest, survivor) {
-            let directory = &survivor.member_directory;
-            return (is_set_aside(directory) || directory.join(TOLD_REMOVED).exists()).then(|| {
+            return survivor.knows_of_removal().then(|| {
                 format!("{path} knows of a removal that no log here has, so its cluster went on")
             });
         }

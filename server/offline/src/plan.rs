@@ -204,6 +204,11 @@ impl Plan {
         self.chosen.as_ref().map(|(_, state)| state)
     }
 
+    pub(crate) fn has_left_behind(&self) -> bool {
+        let is_gone = |it: &Survivor| it.was_halted() || it.knows_of_removal();
+        self.survivors.iter().any(is_gone)
+    }
+
     pub(crate) fn has_quarantined(&self) -> bool {
         self.survivors.iter().any(|it| it.is_quarantined)
     }

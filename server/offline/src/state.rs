@@ -172,6 +172,15 @@ impl State {
         self.moving.mark().phase() == MovePhase::Seeding
     }
 
+    /// Whether no key was ever written, and there is no lease, user or role.
+    pub(crate) fn is_blank(&self) -> bool {
+        let (read, tables) = (
+            self.backend.read(),
+            [Table::Lease, Table::AuthUsers, Table::AuthRoles],
+        );
+        self.store.revision() == 1 && tables.iter().all(|it| read.rows_count(*it) == 0)
+    }
+
     /// See `MoveMark::shares_revisions`.
     pub(crate) fn shares_revisions(&self) -> bool {
         self.moving.mark().shares_revisions()

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use quoin_base::markers::{HALTED, TOLD_REMOVED};
 use quoin_raft::{Cipher, LogExamination, Origin};
 use quoin_store::{
     backend::{self, disk_bytes},
@@ -121,6 +122,15 @@ pub(crate) struct History {
 }
 
 impl Survivor {
+    /// Whether the member has found that its cluster went on without this directory.
+    pub(crate) fn was_halted(&self) -> bool {
+        self.member_directory.join(HALTED).exists()
+    }
+
+    pub(crate) fn knows_of_removal(&self) -> bool {
+        is_set_aside(&self.member_directory) || self.member_directory.join(TOLD_REMOVED).exists()
+    }
+
     /// Reads identity and log.
     pub(crate) fn open(source: &Source) -> Result<Self, OfflineError> {
         let (member, wal) = locate(source)?;

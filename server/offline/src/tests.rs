@@ -129,6 +129,50 @@ fn a_log_goes_on_from_the_checkpoint_that_it_begins_behind() {
 }
 
 #[test]
+fn a_state_from_before_its_log_is_not_defragmented() {
+    let root = tempfile::tempdir().unwrap();
+    let state = state_of(&["a"], |_| {});
+    let (old, data) = (root.path().join("old"), root.path().join("data"));
+    made_of(old.clone(), &state);
+    let mut new = NewDirectory::create(founder(&data, "redb", &[])).unwrap();
+    new.write_all(state.snapshot(), &mut |_| {}).unwrap();
+    let mut later = POSITION;
+    later.index += 1;
+    new.finish(later).unwrap();
+    let source = Source::parse(data.to_str().unwrap());
+    crate::defragment_directory(&source).unwrap();
+    fs::remove_dir_all(data.join("member/backend")).unwrap();
+    fs::rename(old.join("member/backend"), data.join("member/backend")).unwrap();
+    let error = crate::defragment_directory(&source).unwrap_err();
+    let text = quoin_base::error_chain::error_chain(&error);
+    assert!(text.contains("the last checkpoint is missing"), "{text}");
+    fs::remove_file(data.join("member/backend/CURRENT")).unwrap();
+    crate::defragment_directory(&source).unwrap_err();
+    assert!(fs::read_dir(data.join("member/backend")).unwrap().count() > 0);
+}
+
+#[test]
+fn an_export_knows_that_the_cluster_went_on_without_its_member() {
+    use quoin_base::markers::{HALTED, TOLD_REMOVED};
+    let root = tempfile::tempdir().unwrap();
+    let source = made(root.path().join("data"), &["a"]);
+    let export = || StateExport::open(&source, root.path(), &mut |_| {}).unwrap();
+    assert!(!export().is_left_behind() && !export().is_blank());
+    let blank = made(root.path().join("blank"), &[]);
+    assert!(
+        StateExport::open(&blank, root.path(), &mut |_| {})
+            .unwrap()
+            .is_blank()
+    );
+    for marker in [HALTED, TOLD_REMOVED] {
+        let path = source.data_directory.join("member").join(marker);
+        fs::write(&path, "").unwrap();
+        assert!(export().is_left_behind(), "{marker}");
+        fs::remove_file(path).unwrap();
+    }
+}
+
+#[test]
 fn clusters_made_of_different_states_at_one_place_have_different_tokens() {
     let root = tempfile::tempdir().unwrap();
     let token = |name: &str, keys: &[&'static str]| {

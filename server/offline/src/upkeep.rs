@@ -3,10 +3,7 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
-use quoin_raft::{
-    Cipher,
-    storage::{Anchor, check_anchors},
-};
+use quoin_raft::storage::{Anchor, check_anchors};
 use quoin_store::{
     backend::{self, Backend, disk_bytes},
     mvcc::{HashKv, Store},
@@ -62,12 +59,13 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
         )));
     }
     let before_bytes = disk_bytes(directory);
-    if backend::engine_in(directory)?.is_some() {
+    // Without a state, only a log from its first entry on is whole, and the open says so.
+    if backend::engine_in(directory)?.is_some() || purged_index(&survivor) > 0 {
         let owner = backend::Identity {
             cluster_id: report.cluster_id,
             member_id: report.member_id,
         };
-        let backend = open(directory, owner, survivor.cipher.clone())?;
+        let backend = open(&survivor, owner)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let runtime = runtime.map_err(OfflineError::io("start a runtime for", directory))?;
         runtime.block_on(backend.defragment())?;
@@ -77,15 +75,17 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
     Ok((before_bytes, disk_bytes(directory)))
 }
 
-fn open(
-    directory: &Path,
-    owner: backend::Identity,
-    cipher: Option<Arc<dyn Cipher>>,
-) -> Result<Backend, OfflineError> {
+fn open(survivor: &Survivor, owner: backend::Identity) -> Result<Backend, OfflineError> {
+    let directory = &survivor.backend_directory;
     let engine = backend::engine_in(directory)?.unwrap_or_default();
     let mut config = backend::Config::new(directory, engine, owner);
     // Finds damage before anything is rewritten.
     config.verifies_files = true;
-    config.cipher = cipher;
+    config.cipher.clone_from(&survivor.cipher);
+    config.purged_index = purged_index(survivor);
     Ok(Backend::open(config, Arc::new(backend::Unlogged))?)
+}
+
+fn purged_index(survivor: &Survivor) -> u64 {
+    (survivor.log.as_ref()).map_or(0, |log| log.first_index().saturating_sub(1))
 }

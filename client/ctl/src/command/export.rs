@@ -88,6 +88,12 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
                  Export the directory that `quoinctl recover --plan DIR...` finds freshest",
             );
         }
+        if state.is_blank() {
+            crate::complain(BLANK);
+        }
+        if state.has_had_standby() {
+            crate::complain("Warning: if this cluster's standby was promoted, it has later writes");
+        }
         let bytes = write(&path, None, |out| {
             state.write_portable(out).map_err(|error| failure(&error))
         })?;
@@ -107,6 +113,9 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         crate::output::write(text.as_bytes())?;
         match state.is_whole {
             true if state.was_disputed() => Err(Failure::new(STATUS_ERROR, DISPUTED)),
+            true if state.is_copy() || state.is_left_behind() => {
+                Err(Failure::new(STATUS_ERROR, NOT_CURRENT))
+            }
             true => Ok(()),
             // Not for stderr alone: a script would go on and remove the directory.
             false => Err(Failure::new(STATUS_ERROR, NOT_WHOLE)),
@@ -114,6 +123,10 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
     })
     .await
 }
+
+/// No error, because an empty cluster's export is right.
+const BLANK: &str = "Warning: this cluster has never stored anything. If it was started with \
+    --follow, it had not begun its copy, so take the data from its source";
 
 const DISPUTED: &str = "the file may have wrong data, because the members' states were tied; \
     see docs/corruption.md, and export the member whose state is right";
