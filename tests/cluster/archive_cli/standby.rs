@@ -530,3 +530,24 @@ async fn a_promoted_standby_refuses_what_its_primary_wrote_afterwards() {
         "{errors}"
     );
 }
+
+#[tokio::test]
+async fn an_idle_primary_reports_that_it_cannot_record_its_standby() {
+    let site = Site::start(Options::new(1)).await;
+    wait_gauge(
+        &site.cluster,
+        "check_last_success_timestamp_seconds",
+        |it| it > 0,
+    )
+    .await;
+    let record = site.head().with_file_name("standby.json");
+    // No file can be renamed over a folder.
+    std::fs::create_dir(&record).unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let flag = format!("--archive=file://{}", other.path().display());
+    let _standby = follow(&site, &[&flag]).await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    std::fs::remove_dir(&record).unwrap();
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    assert!(record.is_file());
+}

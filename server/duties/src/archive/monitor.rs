@@ -140,6 +140,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_unconfirmed
+        || archive.lacks_record()
         || is_distrusted
         || lacks_key
         || is_file_rejected

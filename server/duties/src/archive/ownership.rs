@@ -71,6 +71,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         member, archive, ..
     } = worker;
     let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
+    let mut failing = None;
     loop {
         worker.settled_chain().await;
         let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
@@ -97,8 +98,11 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             tracing::warn!(error, "cannot confirm the archive's owner; it is retried");
             failures_count += 1;
             worker.requests.lock().is_check_due |= failures_count == FAILED_LOOKS_MAX;
+            if failures_count >= FAILED_LOOKS_MAX {
+                failing.get_or_insert_with(|| archive.failing());
+            }
         } else {
-            failures_count = 0;
+            (failures_count, failing) = (0, None);
         }
         // A deposed cluster uploads nothing more, so only a look records its phase.
         tokio::select! {

@@ -1,6 +1,7 @@
 //! The settings and the state that the archive's tasks share within one process.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -59,6 +60,8 @@ pub struct Archive {
     pub(super) is_checked: AtomicBool,
     /// While this member leads: since when its rounds have not found all that the mark counts.
     pub(super) unconfirmed_since: Mutex<Option<tokio::time::Instant>>,
+    /// How many of the leader's tasks hold a [`Failing`].
+    failing_count: AtomicU32,
     /// The timeline that was current when this member last saw a tie between the members.
     tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
@@ -90,6 +93,7 @@ impl Archive {
             must_branch: must_branch.into(),
             is_checked: false.into(),
             unconfirmed_since: Mutex::default(),
+            failing_count: 0.into(),
             tied_timeline: Mutex::default(),
             peer_urls,
             sites: Vec::new(),
@@ -150,5 +154,27 @@ impl Archive {
 impl std::fmt::Debug for ArchiveTarget {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("ArchiveTarget").finish_non_exhaustive()
+    }
+}
+
+/// Held by a task that keeps failing to write a record on which a restore relies. An idle cluster
+/// has no lag that would show it.
+#[derive(Debug)]
+pub(super) struct Failing<'a>(&'a AtomicU32);
+
+impl Archive {
+    pub(super) fn failing(&self) -> Failing<'_> {
+        self.failing_count.fetch_add(1, Ordering::Relaxed);
+        Failing(&self.failing_count)
+    }
+
+    pub(super) fn lacks_record(&self) -> bool {
+        self.failing_count.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Drop for Failing<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

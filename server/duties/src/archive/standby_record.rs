@@ -21,6 +21,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(20);
 struct StandbyRecord {
     heard_at: Instant,
     is_write_due: bool,
+    /// This leader has found the record in the archive as it should be.
+    is_confirmed: bool,
     is_inherited: Option<bool>,
 }
 
@@ -31,25 +33,30 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     while member.note::<Standing>(timeline.id()) == Standing::Unknown {
         sleep(LOOK_PAUSE).await;
     }
+    let mut failing = None;
     loop {
         worker.settled_chain().await;
         let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());
-        let cuts_count = mark.cuts_count;
+        let (cuts_count, has_had_standby) = (mark.cuts_count, mark.has_had_standby());
         let update = move |_| {
             // A promoted standby's source is its own primary.
-            if mark.has_had_standby() || !mark.was_standby() && record.is_inherited(&timeline)? {
+            if has_had_standby || !mark.was_standby() && record.is_inherited(&timeline)? {
                 record.update(&timeline, now)?;
             }
             Ok(record)
         };
         match worker.run(update).await {
-            Ok(updated) => record = updated,
+            Ok(updated) => (record, failing) = (updated, None),
             Err(error) => {
                 let error = worker.archive.count_failure(&error);
                 tracing::warn!(
                     error,
                     "cannot record the standby in the archive; it is retried"
                 );
+                // The standby can be promoted at any moment, so a single failure counts.
+                if has_had_standby && (record.is_write_due || !record.is_confirmed) {
+                    failing.get_or_insert_with(|| worker.archive.failing());
+                }
             }
         }
         tokio::select! {
@@ -67,6 +74,7 @@ impl StandbyRecord {
         Self {
             heard_at: now,
             is_write_due: false,
+            is_confirmed: false,
             is_inherited: None,
         }
     }
@@ -96,7 +104,7 @@ impl StandbyRecord {
             timeline.delete_standby()?;
             tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
         }
-        self.is_write_due = false;
+        (self.is_write_due, self.is_confirmed) = (false, true);
         Ok(())
     }
 }
