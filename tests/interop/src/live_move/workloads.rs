@@ -271,17 +271,33 @@ pub(super) async fn contend(client: Arc<Client>) -> Result<()> {
     Ok(())
 }
 
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
 /// Returns the key of the lock. A client that waits at a fenced etcd keeps its place in Quoin.
 pub(super) async fn lock(client: &Client, name: &str, lease: i64) -> Result<String> {
     let locked = client.call("Lock", |route, at| async move {
-        let request = at.request(LockRequest {
-            name: name.to_owned().into(),
-            lease,
-        });
-        let (mut locks, mut routes) = (LockClient::new(at.channel), client.route.subscribe());
+        let name = || name.to_owned().into();
+        let request = || {
+            at.request(LockRequest {
+                name: name(),
+                lease,
+            })
+        };
+        let mut locks = LockClient::new(at.channel.clone());
+        let mut routes = client.route.subscribe();
         let fenced = routes.wait_for(|now| (route, *now) == (Route::Etcd, Route::Fenced));
+        let locked = async {
+            loop {
+                match locks.lock(request()).await {
+                    // etcd's Lock reads the queue and then watches from that revision. If a
+                    // compaction comes between the two, it leaves the queue and fails.
+                    Err(status) if route == Route::Etcd && status.message() == COMPACTED => {}
+                    reply => return reply,
+                }
+            }
+        };
         tokio::select! {
-            reply = locks.lock(request) => reply,
+            reply = locked => reply,
             _ = fenced => Err(Status::data_loss(FENCE)),
         }
     });
