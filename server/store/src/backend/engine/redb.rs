@@ -326,6 +326,20 @@ impl RedbEngine {
         };
         contain(key, read)?
     }
+
+    /// Runs every commit, because any of them may read the record of free pages.
+    fn finish(&self, commit: impl FnOnce() -> Result<(), redb::Error>) -> Result<(), Error> {
+        *self.blocks.write() = None;
+        let result = self.committer.run(commit).map_err(failed("commit"));
+        result.inspect_err(|_| self.is_failed.store(true, Ordering::Release))
+    }
+
+    fn finish_durably(&self, transaction: WriteTransaction) -> Result<(), Error> {
+        self.finish(|| Ok(transaction.commit()?))?;
+        self.has_committed.store(true, Ordering::Relaxed);
+        self.share_blocks();
+        Ok(())
+    }
 }
 
 impl Drop for RedbEngine {
@@ -387,17 +401,7 @@ impl Engine for RedbEngine {
         let Some(transaction) = self.transaction.lock().0.take() else {
             return Ok(());
         };
-        *self.blocks.write() = None;
-        let result = self.committer.run(|| transaction.commit());
-        let result = result.map_err(failed("commit"));
-        match result {
-            Ok(()) => {
-                self.has_committed.store(true, Ordering::Relaxed);
-                self.share_blocks();
-            }
-            Err(_) => self.is_failed.store(true, Ordering::Release),
-        }
-        result
+        self.finish_durably(transaction)
     }
 
     /// A commit without a sync computes the checksums of the buffered pages, so each is
@@ -406,12 +410,11 @@ impl Engine for RedbEngine {
         let Some(mut transaction) = self.transaction.lock().0.take() else {
             return Ok(());
         };
-        *self.blocks.write() = None;
         transaction.set_quick_repair(false);
-        let relaxed = transaction.set_durability(Durability::None);
-        let result = (relaxed.map_err(failed("commit")))
-            .and_then(|()| transaction.commit().map_err(failed("commit")));
-        result.inspect_err(|_| self.is_failed.store(true, Ordering::Release))
+        self.finish(|| {
+            transaction.set_durability(Durability::None)?;
+            Ok(transaction.commit()?)
+        })
     }
 
     fn write_behind(&self) -> Result<(), Error> {
@@ -474,10 +477,7 @@ impl Engine for RedbEngine {
         let compact = || self.database.write().compact(CompactionMode::Balanced);
         self.committer.run(compact).map_err(failed("compact"))?;
         // redb's own commits lack `quick_repair`, and its walk after a crash refuses any damage.
-        let committed = self.begin()?.commit().map_err(failed("commit"));
-        committed.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?;
-        self.share_blocks();
-        Ok(())
+        self.finish_durably(self.begin()?)
     }
 }
 

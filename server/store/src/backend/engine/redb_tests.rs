@@ -1,4 +1,4 @@
-//! What the redb engine commits after a fault.
+//! The redb engine under a failed sync, a failed read and a damaged record of free pages.
 
 use std::os::fd::OwnedFd;
 
