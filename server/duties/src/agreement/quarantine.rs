@@ -84,7 +84,8 @@ impl AgreementDuty {
         let index = self.node.status().applied_index;
         // First, so that a member that crashes in `take_leave` knows the cause of its alarm.
         self.remember_damage(true).await;
-        if !self.take_leave(index).await {
+        // That can take seconds, in which a clean scrub may have ended the report.
+        if !self.take_leave(index).await || self.store.damage().is_none() {
             self.withdraw(self.member_id).await;
             return;
         }
