@@ -113,6 +113,7 @@ pub(crate) enum Concern {
     Renewals,
     OldRelease,
     Silence,
+    Unrecorded,
 }
 
 /// Shows long work in the status until it is dropped.

@@ -2,10 +2,10 @@
 
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_proto::reason::NO_TIME_LIMIT;
-use quoin_state::moving::MoveMark;
+use quoin_state::moving::{MoveMark, Unrecorded};
 
 use crate::inbound::{old_copy, room};
-use crate::member::{Figures, Freshness, Local};
+use crate::member::{Concern, Figures, Freshness, Local};
 use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
@@ -21,6 +21,10 @@ const UNDEPOSED: &str = "the old source was never deposed, so it takes writes to
     restores its archive; name it in --follow, or dismantle it and run `quoinctl move finish`";
 const TIE: &str = "this cluster refuses writes under a CORRUPT alarm; run `quoinctl status`";
 const BEHIND: &str = "the reverse replication has not caught up since this cluster's start";
+/// A standby matches this in its source's activity and problem, so the text cannot change.
+pub(crate) const RECORDING: &str = "recording the standby in the archive";
+const UNRECORDED: &str = "has not succeeded, so an unattended restore could take writes beside \
+    that standby; repair the archive's storage, or wait for its first base";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
@@ -49,6 +53,13 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         .link
         .as_ref()
         .map(|link| link.source.endpoints.clone());
+    let unrecorded = (local.moving.standby_record().unrecorded()).filter(|_| mark.takes_writes());
+    if unrecorded == Some(Unrecorded::Pending) {
+        RECORDING.clone_into(&mut figures.activity);
+    } else if unrecorded.is_some() {
+        let text = format!("{RECORDING} {UNRECORDED}");
+        figures.concerns.insert(Concern::Unrecorded, text);
+    }
     let problem = problem(local, &mark, &figures);
     MoveStatusResponse {
         header: None,

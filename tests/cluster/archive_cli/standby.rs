@@ -532,7 +532,7 @@ async fn a_promoted_standby_refuses_what_its_primary_wrote_afterwards() {
 }
 
 #[tokio::test]
-async fn an_idle_primary_reports_that_it_cannot_record_its_standby() {
+async fn a_primary_that_cannot_record_its_standby_reports_that_and_keeps_the_writes() {
     let site = Site::start(Options::new(1)).await;
     wait_gauge(
         &site.cluster,
@@ -545,9 +545,14 @@ async fn an_idle_primary_reports_that_it_cannot_record_its_standby() {
     std::fs::create_dir(&record).unwrap();
     let other = tempfile::tempdir().unwrap();
     let flag = format!("--archive=file://{}", other.path().display());
-    let _standby = follow(&site, &[&flag]).await;
+    let standby = follow(&site, &[&flag]).await;
+    let cut = moving::complete(&standby, 0, moving::request(Verb::Cut)).await;
+    let refusal = cut.unwrap_err().to_string();
+    assert!(refusal.contains("recording the standby"), "{refusal}");
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
     std::fs::remove_dir(&record).unwrap();
     wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
     assert!(record.is_file());
+    let cut = moving::complete(&standby, 0, moving::request(Verb::Cut)).await;
+    cut.unwrap();
 }

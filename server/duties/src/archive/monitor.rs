@@ -6,6 +6,7 @@ use std::time::Duration;
 use quoin_archive::Stamp;
 use quoin_base::wall_time::ERROR_MAX;
 use quoin_state::cluster::ArchiveMark;
+use quoin_state::moving::Unrecorded;
 use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
 
@@ -140,7 +141,8 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_unconfirmed
-        || archive.lacks_record()
+        || archive.cannot_confirm_owner()
+        || member.moving.standby_record().unrecorded() == Some(Unrecorded::Overdue)
         || is_distrusted
         || lacks_key
         || is_file_rejected

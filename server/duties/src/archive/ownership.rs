@@ -99,7 +99,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             failures_count += 1;
             worker.requests.lock().is_check_due |= failures_count == FAILED_LOOKS_MAX;
             if failures_count >= FAILED_LOOKS_MAX {
-                failing.get_or_insert_with(|| archive.failing());
+                failing.get_or_insert_with(|| archive.owner_unconfirmed());
             }
         } else {
             (failures_count, failing) = (0, None);

@@ -1,7 +1,7 @@
 //! The settings and the state that the archive's tasks share within one process.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -60,8 +60,8 @@ pub struct Archive {
     pub(super) is_checked: AtomicBool,
     /// While this member leads: since when its rounds have not found all that the mark counts.
     pub(super) unconfirmed_since: Mutex<Option<tokio::time::Instant>>,
-    /// How many of the leader's tasks hold a [`Failing`].
-    failing_count: AtomicU32,
+    /// The leader's task holds an [`OwnerUnconfirmed`].
+    is_owner_unconfirmed: AtomicBool,
     /// The timeline that was current when this member last saw a tie between the members.
     tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
@@ -93,7 +93,7 @@ impl Archive {
             must_branch: must_branch.into(),
             is_checked: false.into(),
             unconfirmed_since: Mutex::default(),
-            failing_count: 0.into(),
+            is_owner_unconfirmed: false.into(),
             tied_timeline: Mutex::default(),
             peer_urls,
             sites: Vec::new(),
@@ -157,24 +157,24 @@ impl std::fmt::Debug for ArchiveTarget {
     }
 }
 
-/// Held by a task that keeps failing to write a record on which a restore relies. An idle cluster
+/// Held by the leader's task while its looks at the archive's owner keep failing. An idle cluster
 /// has no lag that would show it.
 #[derive(Debug)]
-pub(super) struct Failing<'a>(&'a AtomicU32);
+pub(super) struct OwnerUnconfirmed<'a>(&'a AtomicBool);
 
 impl Archive {
-    pub(super) fn failing(&self) -> Failing<'_> {
-        self.failing_count.fetch_add(1, Ordering::Relaxed);
-        Failing(&self.failing_count)
+    pub(super) fn owner_unconfirmed(&self) -> OwnerUnconfirmed<'_> {
+        self.is_owner_unconfirmed.store(true, Ordering::Relaxed);
+        OwnerUnconfirmed(&self.is_owner_unconfirmed)
     }
 
-    pub(super) fn lacks_record(&self) -> bool {
-        self.failing_count.load(Ordering::Relaxed) > 0
+    pub(super) fn cannot_confirm_owner(&self) -> bool {
+        self.is_owner_unconfirmed.load(Ordering::Relaxed)
     }
 }
 
-impl Drop for Failing<'_> {
+impl Drop for OwnerUnconfirmed<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.store(false, Ordering::Relaxed);
     }
 }

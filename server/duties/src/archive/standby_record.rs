@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::{Error, Timeline};
+use quoin_state::moving::StandbyRecord;
 use tokio::time::{Instant, sleep};
 
 use super::{notes::Standing, ownership, worker::Worker};
@@ -18,45 +19,38 @@ const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// What one leader has heard of its standbys. A later leader counts the silence anew.
 #[derive(Clone, Copy, Debug)]
-struct StandbyRecord {
+struct Hearing {
     heard_at: Instant,
     is_write_due: bool,
-    /// This leader has found the record in the archive as it should be.
-    is_confirmed: bool,
     is_inherited: Option<bool>,
 }
 
 /// Runs until dropped.
 pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
-    let (member, mut record) = (&worker.member, StandbyRecord::new(Instant::now()));
+    let (member, mut hearing) = (&worker.member, Hearing::new(Instant::now()));
     // The first look at the owner records the timeline's source.
     while member.note::<Standing>(timeline.id()) == Standing::Unknown {
         sleep(LOOK_PAUSE).await;
     }
-    let mut failing = None;
     loop {
         worker.settled_chain().await;
         let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());
         let (cuts_count, has_had_standby) = (mark.cuts_count, mark.has_had_standby());
-        let update = move |_| {
+        let update = move |worker: Worker| {
             // A promoted standby's source is its own primary.
-            if has_had_standby || !mark.was_standby() && record.is_inherited(&timeline)? {
-                record.update(&timeline, now)?;
+            if has_had_standby || !mark.was_standby() && hearing.is_inherited(&timeline)? {
+                hearing.update(&timeline, worker.member.moving.standby_record(), now)?;
             }
-            Ok(record)
+            Ok(hearing)
         };
         match worker.run(update).await {
-            Ok(updated) => (record, failing) = (updated, None),
+            Ok(updated) => hearing = updated,
             Err(error) => {
                 let error = worker.archive.count_failure(&error);
                 tracing::warn!(
                     error,
                     "cannot record the standby in the archive; it is retried"
                 );
-                // The standby can be promoted at any moment, so a single failure counts.
-                if has_had_standby && (record.is_write_due || !record.is_confirmed) {
-                    failing.get_or_insert_with(|| worker.archive.failing());
-                }
             }
         }
         tokio::select! {
@@ -65,16 +59,15 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {}
             () = sleep(ownership::period(worker)) => continue,
         }
-        record.hear(Instant::now());
+        hearing.hear(Instant::now());
     }
 }
 
-impl StandbyRecord {
+impl Hearing {
     fn new(now: Instant) -> Self {
         Self {
             heard_at: now,
             is_write_due: false,
-            is_confirmed: false,
             is_inherited: None,
         }
     }
@@ -93,18 +86,28 @@ impl StandbyRecord {
     }
 
     /// For a cluster that has had a standby. Blocks.
-    fn update(&mut self, timeline: &Timeline, now: Instant) -> Result<(), Error> {
-        let is_recorded = timeline.has_standby()?;
-        if !timeline.has_had_standby()? || self.is_write_due && !is_recorded {
+    fn update(
+        &mut self,
+        timeline: &Timeline,
+        record: &StandbyRecord,
+        now: Instant,
+    ) -> Result<(), Error> {
+        let (is_recorded, is_paired) = (timeline.has_standby()?, timeline.has_had_standby()?);
+        record.observe(is_recorded && is_paired);
+        if !is_paired || self.is_write_due && !is_recorded {
+            record.demand();
             timeline.write_standby()?;
+            record.observe(true);
             tracing::info!(
                 "this cluster has or had a standby, so a restore will wait for an operator"
             );
         } else if is_recorded && now.duration_since(self.heard_at) > SILENCE_MAX {
+            // First, because a deletion that fails may have taken effect.
+            record.observe(false);
             timeline.delete_standby()?;
             tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
         }
-        (self.is_write_due, self.is_confirmed) = (false, true);
+        self.is_write_due = false;
         Ok(())
     }
 }
@@ -121,7 +124,8 @@ mod tests {
     fn the_record_lasts_until_one_leader_has_heard_no_standby_for_an_hour() {
         let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
         let began = Instant::now();
-        let mut record = StandbyRecord::new(began);
+        let (mut hearing, record) = (Hearing::new(began), StandbyRecord::default());
+        let _recorder = record.recorder();
         for (minute, event, is_recorded) in [
             (0, "", true),
             (50, "announcement", true),
@@ -135,12 +139,13 @@ mod tests {
         ] {
             let now = began + Duration::from_secs(60 * minute);
             match event {
-                "announcement" => record.hear(now),
-                "election" => record = StandbyRecord::new(now),
+                "announcement" => hearing.hear(now),
+                "election" => hearing = Hearing::new(now),
                 "deletion" => timeline.delete_standby().unwrap(),
                 _ => {}
             }
-            record.update(&timeline, now).unwrap();
+            hearing.update(&timeline, &record, now).unwrap();
+            assert_eq!(record.unrecorded(), None, "{minute}");
             assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");
             assert!(timeline.has_had_standby().unwrap());
         }

@@ -37,6 +37,7 @@ async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) -> Tas
         owner_turn: Arc::default(),
         deposed: CancellationToken::new(),
     };
+    let _recorder = member.moving.standby_record().recorder();
     let _stops_threads = worker.deposed.drop_guard_ref();
     tokio::select! {
         biased;

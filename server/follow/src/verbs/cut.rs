@@ -23,7 +23,7 @@ use crate::inbound::{Following, Polls};
 use crate::outbound::{FENCE_UNCONFIRMED, Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
-use crate::{member::TICK, member::step, notes::Note, rival};
+use crate::{member::TICK, member::step, notes::Note, rival, status::RECORDING};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -99,7 +99,7 @@ impl Verb {
             self.check_clients_beside(&following).await?;
             self.forecast_rollback(source).await?;
         } else {
-            self.check_primary(&source.call(path::MOVE_STATUS, &()).await?);
+            self.check_primary(&primary_status(&following).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
         // This ends the session, and can take so long that the findings above are outdated.
@@ -161,7 +161,7 @@ impl Verb {
         if !status.problem.is_empty() {
             let is_forgotten = has_third && status.source_kind() == SourceKind::Quoin
                 || status.problem.contains(FENCE_UNCONFIRMED);
-            let kind = match is_forgotten {
+            let kind = match is_forgotten || status.problem.contains(RECORDING) {
                 true => Kind::Obstacle,
                 false => Kind::Warning,
             };
@@ -364,6 +364,22 @@ async fn catch_up(
         session.reached(source.revision().await?),
     )
     .await
+}
+
+/// The source's status, once it has recorded this standby in its archive or failed to.
+async fn primary_status(following: &Following) -> Result<MoveStatusResponse> {
+    // A new leader there confirms the record only once it has heard a standby.
+    following.session.announce(&following.source).await?;
+    let settled = async {
+        loop {
+            let status: MoveStatusResponse = following.source.call(path::MOVE_STATUS, &()).await?;
+            if status.activity != RECORDING {
+                return Ok(status);
+            }
+            sleep(TICK / 20).await;
+        }
+    };
+    within(SESSION_TIMEOUT, "the source's archive", settled).await?
 }
 
 /// Times the calls and commits of a cut, with harmless ones in place of the fence and the phases.

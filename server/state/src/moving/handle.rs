@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Notify, watch};
 
-use super::mark::MoveMark;
+use super::{mark::MoveMark, record::StandbyRecord};
 
 /// The mark as this member has applied it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,7 @@ struct Shared {
     may_refuse_writes: AtomicBool,
     /// Local to the leader, because a repeated announcement is not committed.
     standby_heard: Notify,
+    standby_record: StandbyRecord,
 }
 
 impl Moving {
@@ -46,7 +47,16 @@ impl Moving {
 
     /// Notes that a standby has announced itself to this member.
     pub fn hear_standby(&self) {
+        // A first call only asks for this cluster's id, and its caller may never follow.
+        if self.mark().has_had_standby() {
+            self.shared.standby_record.demand();
+        }
         self.shared.standby_heard.notify_one();
+    }
+
+    /// What this member, if it leads, knows of the archive's record of its standbys.
+    pub fn standby_record(&self) -> &StandbyRecord {
+        &self.shared.standby_record
     }
 
     /// Waits until one has done so since the last call. For one task; cancel safe.

@@ -7,9 +7,11 @@ mod command;
 mod handle;
 mod mark;
 mod part;
+mod record;
 
 pub use command::{Announcement, Batch, Deletion, MoveCommand, MoveStep, Opening, Rows, Seeding};
 pub use command::{PROMOTION_BUMP, PROMOTION_BUMP_MAX};
 pub use handle::Moving;
 pub use mark::{MoveMark, SourceId};
 pub use part::Part;
+pub use record::{Recorder, StandbyRecord, Unrecorded};

@@ -1,0 +1,112 @@
+//! Whether the archive records that this cluster has a standby, as far as its leader has seen.
+//!
+//! Only that record keeps managed members from restoring the archive beside a standby that has
+//! taken the writes over. The archive's task writes it, and a switchover must not overtake it.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Local to the leader, so a new one confirms the record anew.
+#[derive(Debug, Default)]
+pub struct StandbyRecord(Mutex<State>);
+
+#[derive(Clone, Copy, Debug, Default)]
+enum State {
+    /// This member does not lead, or has no archive.
+    #[default]
+    Needless,
+    /// The record may be missing, but no standby has called.
+    Unconfirmed,
+    Due(Instant),
+    Confirmed,
+}
+
+/// Why the archive has no record of a standby that calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unrecorded {
+    /// A sound storage may still be writing it.
+    Pending,
+    /// It has taken longer than [`StandbyRecord::TIMEOUT`].
+    Overdue,
+}
+
+/// Held by the archive's task for as long as the member leads.
+#[derive(Debug)]
+pub struct Recorder<'a>(&'a StandbyRecord);
+
+impl StandbyRecord {
+    /// Enough for a few requests to a distant bucket.
+    pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// Begins a term in which this member keeps the record.
+    pub fn recorder(&self) -> Recorder<'_> {
+        *self.0.lock() = State::Unconfirmed;
+        Recorder(self)
+    }
+
+    /// `None` if nothing is known to be missing.
+    pub fn unrecorded(&self) -> Option<Unrecorded> {
+        match *self.0.lock() {
+            State::Due(since) if since.elapsed() > Self::TIMEOUT => Some(Unrecorded::Overdue),
+            State::Due(_) => Some(Unrecorded::Pending),
+            _ => None,
+        }
+    }
+
+    /// Notes that the record is needed.
+    pub fn demand(&self) {
+        let mut state = self.0.lock();
+        if matches!(*state, State::Unconfirmed) {
+            *state = State::Due(Instant::now());
+        }
+    }
+
+    /// Notes what the archive holds. A demand lasts until the record is there.
+    pub fn observe(&self, is_recorded: bool) {
+        let mut state = self.0.lock();
+        *state = match (*state, is_recorded) {
+            (State::Needless, _) => State::Needless,
+            (_, true) => State::Confirmed,
+            (State::Due(since), false) => State::Due(since),
+            (_, false) => State::Unconfirmed,
+        };
+    }
+}
+
+impl Drop for Recorder<'_> {
+    fn drop(&mut self) {
+        *self.0.0.lock() = State::Needless;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_demand_lasts_until_the_record_is_seen_or_the_term_ends() {
+        let record = StandbyRecord::default();
+        record.demand();
+        assert_eq!(record.unrecorded(), None, "without an archive");
+        let recorder = record.recorder();
+        assert_eq!(record.unrecorded(), None, "without a standby");
+        record.demand();
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
+        tokio::time::advance(StandbyRecord::TIMEOUT * 2).await;
+        record.observe(false);
+        record.demand();
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Overdue));
+        record.observe(true);
+        record.demand();
+        assert_eq!(record.unrecorded(), None, "it is recorded");
+        record.observe(false);
+        record.demand();
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
+        drop(recorder);
+        record.observe(false);
+        record.demand();
+        assert_eq!(record.unrecorded(), None, "after the term");
+    }
+}
