@@ -123,7 +123,6 @@ async fn a_member_without_a_quorum_gives_its_data_and_says_that_writes_may_be_mi
     let (status, _, errors) = finish(command.current_dir(&folder), "");
     assert_eq!(status, 0, "{errors}");
     assert!(errors.contains("recover --plan"), "{errors}");
-    assert!(errors.contains("never stored anything"), "{errors}");
 }
 
 #[tokio::test]

@@ -20,7 +20,8 @@
 //! on an old volume. It has that primary's `archive`, which the new timeline has taken over,
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
 //! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
-//! role since. `v12-forced` is a standby at revision 2 that was forced.
+//! role since. `v12-forced` is a standby at revision 2 that was forced. `v12-unseeded` has never
+//! reached its source.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -31,6 +32,7 @@ use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveStatusResponse, move_r
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{golden::testdata, moving, upgrade::unpack};
 
+use crate::client_tls::{command, finish};
 use crate::support::{get, put, put_request};
 
 /// A voter without keys, whose learner last ran 0.5.0.
@@ -223,4 +225,34 @@ async fn a_recorded_survivor_owes_its_bump_to_the_promotion() {
     };
     moving::complete(&standby, 0, promote).await.unwrap();
     assert_eq!(put(&standby, 0, "k", "new").await, 2_100_000_003);
+}
+
+#[tokio::test]
+async fn a_standby_before_its_first_copy_is_no_empty_cluster() {
+    let export = |cluster: &Cluster| {
+        let (data, folder) = (
+            &cluster.member(0).unwrap().data,
+            tempfile::tempdir().unwrap(),
+        );
+        let line = format!("export --data-dir={} --to-etcd=back.db", data.display());
+        let (status, _, errors) = finish(command(&line).current_dir(&folder), "");
+        (status, errors.contains("partial copy"))
+    };
+    let mut source = start(Options::new(1), None);
+    source.kill_all().unwrap();
+    let mut unseeded = start(moving::following(Options::new(1), &source.urls()), None);
+    let is_stuck = |it: &MoveStatusResponse| it.phase() == MovePhase::Seeding;
+    let seeding = moving::wait_status(&unseeded, "its wait for the seed", is_stuck);
+    seeding.await.unwrap();
+    unseeded.kill_all().unwrap();
+    assert_eq!(export(&unseeded), (1, true));
+
+    let mut recorded = Cluster::prepare(Options::new(1)).unwrap();
+    let path = testdata().join("upgrade/v12-unseeded.tar.gz");
+    unpack(&path, &recorded.member(0).unwrap().data).unwrap();
+    assert_eq!(export(&recorded), (1, true));
+    recorded.start_all().unwrap();
+    recorded.wait_ready().await.unwrap();
+    recorded.kill_all().unwrap();
+    assert_eq!(export(&recorded), (0, false), "started without --follow");
 }

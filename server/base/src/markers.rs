@@ -16,6 +16,8 @@ pub const REMOVED_MEMBER: &str = "member.removed";
 pub const HALTED: &str = "HALTED";
 /// File in the directory of a member that a peer has told of its removal (the same page).
 pub const TOLD_REMOVED: &str = "REMOVED";
+/// File in the directory of a member that was last started with `--follow` (docs/formats/move.md).
+pub const FOLLOWS: &str = "FOLLOWS";
 
 /// The files of a member that has replaced itself, in the data directory and beside a separate log.
 pub const DAMAGED_MEMBER: &str = "member.damaged";

@@ -74,12 +74,6 @@ impl StateExport {
         self.is_left_behind
     }
 
-    /// Whether it has no history, lease or user. A standby before its first copy looks the same.
-    #[doc(hidden)]
-    pub fn is_blank(&self) -> bool {
-        self.state.is_blank()
-    }
-
     /// Whether a standby could have been promoted in its cluster's place.
     #[doc(hidden)]
     pub fn has_had_standby(&self) -> bool {

@@ -287,8 +287,9 @@ impl Plan {
         if position >= survivors.len() {
             return Err(OfflineError::Unusable(damage));
         }
-        let report = survivors.swap_remove(position).report;
-        if state.is_seeding() {
+        let survivor = survivors.swap_remove(position);
+        let (has_source, report) = (survivor.has_source(), survivor.report);
+        if state.is_seeding(has_source) {
             let path = report.directory;
             return Err(OfflineError::Seeding { path });
         }
@@ -370,7 +371,7 @@ fn read_state(
     work: &Path,
     told: Told<'_>,
 ) -> Option<Result<State, OfflineError>> {
-    let owner = survivor.owner();
+    let (owner, has_source) = (survivor.owner(), survivor.has_source());
     let report = &mut survivor.report;
     let log = survivor.log.as_ref()?;
     if report.member_id == 0 {
@@ -428,7 +429,7 @@ fn read_state(
         // A snapshot was installed, and the log had not given way yet.
         report.last = state.checkpoint;
     }
-    if state.is_seeding() {
+    if state.is_seeding(has_source) {
         let text = "its cluster was still seeding, so the state is a partial copy";
         report.damage.push(text.to_owned());
     }

@@ -167,13 +167,17 @@ impl State {
         known.unwrap_or_default()
     }
 
-    /// Whether the state is a partial copy of another cluster's.
-    pub(crate) fn is_seeding(&self) -> bool {
-        self.moving.mark().phase() == MovePhase::Seeding
+    /// Whether the state is a partial copy of another cluster's. As in a running member, an empty
+    /// state with a source counts as one.
+    pub(crate) fn is_seeding(&self, has_source: bool) -> bool {
+        match self.moving.mark().phase() {
+            MovePhase::None => has_source && self.is_empty(),
+            phase => phase == MovePhase::Seeding,
+        }
     }
 
     /// Whether no key was ever written, and there is no lease, user or role.
-    pub(crate) fn is_blank(&self) -> bool {
+    fn is_empty(&self) -> bool {
         let (read, tables) = (
             self.backend.read(),
             [Table::Lease, Table::AuthUsers, Table::AuthRoles],

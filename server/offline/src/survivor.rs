@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use quoin_base::markers::{HALTED, TOLD_REMOVED};
+use quoin_base::markers::{FOLLOWS, HALTED, TOLD_REMOVED};
 use quoin_raft::{Cipher, LogExamination, Origin};
 use quoin_store::{
     backend::{self, disk_bytes},
@@ -125,6 +125,11 @@ impl Survivor {
     /// Whether the member has found that its cluster went on without this directory.
     pub(crate) fn was_halted(&self) -> bool {
         self.member_directory.join(HALTED).exists()
+    }
+
+    /// Whether the member was last started with `--follow`.
+    pub(crate) fn has_source(&self) -> bool {
+        self.member_directory.join(FOLLOWS).exists()
     }
 
     pub(crate) fn knows_of_removal(&self) -> bool {

@@ -157,13 +157,7 @@ fn an_export_knows_that_the_cluster_went_on_without_its_member() {
     let root = tempfile::tempdir().unwrap();
     let source = made(root.path().join("data"), &["a"]);
     let export = || StateExport::open(&source, root.path(), &mut |_| {}).unwrap();
-    assert!(!export().is_left_behind() && !export().is_blank());
-    let blank = made(root.path().join("blank"), &[]);
-    assert!(
-        StateExport::open(&blank, root.path(), &mut |_| {})
-            .unwrap()
-            .is_blank()
-    );
+    assert!(!export().is_left_behind());
     for marker in [HALTED, TOLD_REMOVED] {
         let path = source.data_directory.join("member").join(marker);
         fs::write(&path, "").unwrap();

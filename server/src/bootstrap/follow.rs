@@ -1,14 +1,14 @@
-//! Connects a live move to a member: its source and its metrics.
+//! Connects a live move to a member: its source, its files and its metrics.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
+use quoin_base::{atomic_file, config::ServerConfig, markers::FOLLOWS};
 use quoin_follow::{Mover, Source};
 use quoin_proto::quoinapipb::MoveStatusResponse;
 
-use super::tls::Tls;
+use super::{start_error::StartError, tls::Tls};
 use crate::peer::SourceDialer;
 
 /// The folder for downloads, in the member's directory.
@@ -93,9 +93,22 @@ fn admits_anybody(config: &ServerConfig) -> bool {
     })
 }
 
-/// Removes a download that a crash has left, if any. The caller has locked the data directory.
-pub(super) fn remove_download(config: &ServerConfig) {
+/// Removes a download that a crash has left, and records whether the member has a source. Until
+/// its seed begins, nothing else tells the offline tools that it is no empty cluster. The caller
+/// has locked the data directory.
+pub(super) fn prepare_directory(config: &ServerConfig) -> Result<(), StartError> {
     let _ = quoin_raft::storage::remove_tree(&config.member_directory().join(SCRATCH));
+    let path = config.member_directory().join(FOLLOWS);
+    if config.extended().follow.is_none() {
+        // A marker that stays only makes the tools refuse an empty state.
+        let _ = atomic_file::remove(&path);
+    } else if !path.exists() {
+        atomic_file::write(&path, b"").map_err(|source| StartError::Directory {
+            path: path.display().to_string(),
+            source,
+        })?;
+    }
+    Ok(())
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, mover: &Mover) {

@@ -207,7 +207,7 @@ async fn open_and_start(
         open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
     // A first start has only now created the log's directory.
     anchors.push(Anchor::new(&config.wal_directory));
-    super::follow::remove_download(&config);
+    super::follow::prepare_directory(&config)?;
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
         if config.force_new_cluster {

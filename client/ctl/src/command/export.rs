@@ -88,9 +88,6 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
                  Export the directory that `quoinctl recover --plan DIR...` finds freshest",
             );
         }
-        if state.is_blank() {
-            crate::complain(BLANK);
-        }
         if state.has_had_standby() {
             crate::complain("Warning: if this cluster's standby was promoted, it has later writes");
         }
@@ -123,10 +120,6 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
     })
     .await
 }
-
-/// No error, because an empty cluster's export is right.
-const BLANK: &str = "Warning: this cluster has never stored anything. If it was started with \
-    --follow, it had not begun its copy, so take the data from its source";
 
 const DISPUTED: &str = "the file may have wrong data, because the members' states were tied; \
     see docs/corruption.md, and export the member whose state is right";

@@ -119,6 +119,12 @@ async fn confirm_current(flags: Flags<'_>, client: &Client) -> Result<bool, Fail
     // etcd does not know this call.
     let moving = timeout(limit, client.move_status(MoveStatusRequest {})).await;
     let is_etcd = !matches!(moving, Ok(Ok(_)));
+    if matches!(&moving, Ok(Ok(status)) if status.phase() == MovePhase::Seeding) {
+        crate::complain(
+            "Waiting until this cluster has copied its source; `quoinctl move status` shows why it \
+             has not",
+        );
+    }
     let problem = if status.is_ok_and(|it| has_corrupt_alarm(&it, is_etcd)) {
         match is_etcd {
             true => "the member has the alarm CORRUPT, which is also the fence of a migrated etcd",
