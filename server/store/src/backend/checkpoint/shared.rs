@@ -260,9 +260,8 @@ impl Shared {
 
     fn cold_store(&self, engine: Arc<dyn Engine>, path: PathBuf, generation: u64) -> ColdStore {
         let cache = self.config.block_cache_bytes_max;
-        let mut cold = ColdStore::new(engine, Arc::clone(&self.opener), path, generation, cache);
-        cold.reads = Arc::clone(&self.reads);
-        cold
+        let (opener, reads) = (Arc::clone(&self.opener), Arc::clone(&self.reads));
+        ColdStore::new(engine, opener, path, generation, cache, reads)
     }
 
     /// As `create_cold_store`, for the blocks of `other` under the same ids.

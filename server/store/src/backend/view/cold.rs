@@ -32,7 +32,7 @@ pub(crate) struct ColdStore {
     /// Shared with the store that these blocks were moved from.
     pub(super) cache: Arc<BlockCache>,
     /// Shared with the backend's other stores.
-    pub(in crate::backend) reads: Arc<ReadTimer>,
+    pub(super) reads: Arc<ReadTimer>,
     path: PathBuf,
     /// Who made the engine, and removes it.
     opener: Arc<dyn OpenEngine>,
@@ -53,13 +53,14 @@ impl ColdStore {
         path: PathBuf,
         generation: u64,
         cache_bytes_max: usize,
+        reads: Arc<ReadTimer>,
     ) -> Self {
         let cache = Arc::new(BlockCache::new(cache_bytes_max));
         Self {
             engine: Some(engine),
             file: OnceLock::new(),
             cache,
-            reads: Arc::default(),
+            reads,
             path,
             opener,
             generation,
@@ -94,7 +95,14 @@ impl ColdStore {
             return Ok(Arc::clone(self));
         };
         let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
-        let mut store = Self::new(engine, opener, path, self.generation, 0);
+        let mut store = Self::new(
+            engine,
+            opener,
+            path,
+            self.generation,
+            0,
+            Arc::clone(&self.reads),
+        );
         if let Some(file) = self.file() {
             store.file = file.reader(self.block_storage(Access::Uncached)?).into();
         }
