@@ -43,10 +43,10 @@ impl StateExport {
     ) -> Result<Self, OfflineError> {
         let plan = Plan::make(std::slice::from_ref(source), work_directory, told)?;
         let (is_quarantined, was_disputed) = (plan.has_quarantined(), plan.was_disputed());
-        let is_left_behind = plan.has_left_behind();
+        let was_dismissed = plan.has_dismissed();
         let (report, state) = plan.into_state()?;
         let mut voters = state.members().into_iter().filter(|it| !it.is_learner);
-        let is_left_behind = is_left_behind || !voters.any(|it| it.id == report.member_id);
+        let is_left_behind = was_dismissed || !voters.any(|it| it.id == report.member_id);
         if is_quarantined {
             return Err(OfflineError::Unusable(report.damage.join("; ")));
         }

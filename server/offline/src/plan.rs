@@ -165,6 +165,9 @@ impl Plan {
             .and(survivors.get(freshest))
             .map(|survivor| unreached(&survivor.report, common_index));
         let is_open = (chosen.as_ref()).is_some_and(|(_, it)| dispute::was_open(&survivors, it));
+        let is_seeding = chosen.as_ref().is_some_and(|(position, state)| {
+            state.is_seeding(survivors.get(*position).is_some_and(Survivor::has_source))
+        });
         let doubt = fork
             .clone()
             .or(dispute.clone())
@@ -172,6 +175,7 @@ impl Plan {
                 _ if is_open => {
                     Some("the members' states were tied, and this one may be wrong".into())
                 }
+                _ if is_seeding => Some("the state is a partial copy of its source's".into()),
                 [only] if only.is_quarantined => {
                     Some("the state is in quarantine, and may be wrong".into())
                 }
@@ -204,7 +208,8 @@ impl Plan {
         self.chosen.as_ref().map(|(_, state)| state)
     }
 
-    pub(crate) fn has_left_behind(&self) -> bool {
+    /// Whether a member has learnt that it was halted or removed.
+    pub(crate) fn has_dismissed(&self) -> bool {
         let is_gone = |it: &Survivor| it.was_halted() || it.knows_of_removal();
         self.survivors.iter().any(is_gone)
     }

@@ -297,7 +297,8 @@ fn open_log(
         Err(error) => {
             damage.push(error.to_string());
             if !wal.exists() {
-                let text = "name a separate log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost";
+                let text = "name a separate log with --wal-dir, or for `recover` as DIR=WAL_DIR, \
+                            or an empty WAL_DIR if it is lost";
                 damage.push(text.to_owned());
             }
             Ok(None)

@@ -415,6 +415,7 @@ fn a_partial_copy_is_refused_and_a_recovered_follower_keeps_its_phase() {
         let source = made_of(root.path().join("old"), &state);
         let exported = StateExport::open(&source, root.path(), &mut |_| {});
         let plan = Plan::make(&[source], root.path(), &mut |_| {}).unwrap();
+        assert_eq!(plan.verdict().is_complete(), phase == MovePhase::Following);
         let (new, token) = (
             root.path().join("new"),
             "--initial-cluster-token=new".into(),
