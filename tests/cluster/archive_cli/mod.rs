@@ -11,5 +11,6 @@ mod ownership;
 mod past;
 mod restore;
 mod standby;
+mod standby_record;
 mod strangers;
 mod undated;

@@ -13,7 +13,7 @@ use crate::support::{get, put, revision};
 use crate::wrong_data::copy;
 
 /// A standby of `site` with its archive, unless `flags` name another.
-async fn follow(site: &Site, flags: &[&str]) -> Cluster {
+pub(super) async fn follow(site: &Site, flags: &[&str]) -> Cluster {
     let options = moving::following(Options::new(1).flags(&site.flags), &site.cluster.urls());
     let mut standby = Cluster::prepare(options).unwrap();
     standby.set_flags(0, flags).unwrap();
@@ -529,30 +529,4 @@ async fn a_promoted_standby_refuses_what_its_primary_wrote_afterwards() {
         errors.contains("nothing shows that it descends"),
         "{errors}"
     );
-}
-
-#[tokio::test]
-async fn a_primary_that_cannot_record_its_standby_reports_that_and_keeps_the_writes() {
-    let site = Site::start(Options::new(1)).await;
-    wait_gauge(
-        &site.cluster,
-        "check_last_success_timestamp_seconds",
-        |it| it > 0,
-    )
-    .await;
-    let record = site.head().with_file_name("standby.json");
-    // No file can be renamed over a folder.
-    std::fs::create_dir(&record).unwrap();
-    let other = tempfile::tempdir().unwrap();
-    let flag = format!("--archive=file://{}", other.path().display());
-    let standby = follow(&site, &[&flag]).await;
-    let cut = moving::complete(&standby, 0, moving::request(Verb::Cut)).await;
-    let refusal = cut.unwrap_err().to_string();
-    assert!(refusal.contains("recording the standby"), "{refusal}");
-    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
-    std::fs::remove_dir(&record).unwrap();
-    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
-    assert!(record.is_file());
-    let cut = moving::complete(&standby, 0, moving::request(Verb::Cut)).await;
-    cut.unwrap();
 }

@@ -63,6 +63,25 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     }
 }
 
+/// A base makes a new or emptied timeline restorable, so the record goes first. A failure must not
+/// stop the backup; [`run`] retries and reports it. Blocks.
+pub(super) fn precede_base(worker: &Worker, timeline: &Timeline) {
+    let moving = &worker.member.moving;
+    if moving.mark().has_had_standby() && timeline.has_had_standby().is_ok_and(|it| !it) {
+        let _ = write(timeline, moving.standby_record());
+    }
+}
+
+/// For a timeline that lacks the record. Blocks.
+fn write(timeline: &Timeline, record: &StandbyRecord) -> Result<(), Error> {
+    record.observe(false);
+    record.demand();
+    timeline.write_standby()?;
+    record.observe(true);
+    tracing::info!("this cluster has or had a standby, so a restore will wait for an operator");
+    Ok(())
+}
+
 impl Hearing {
     fn new(now: Instant) -> Self {
         Self {
@@ -95,12 +114,7 @@ impl Hearing {
         let (is_recorded, is_paired) = (timeline.has_standby()?, timeline.has_had_standby()?);
         record.observe(is_recorded && is_paired);
         if !is_paired || self.is_write_due && !is_recorded {
-            record.demand();
-            timeline.write_standby()?;
-            record.observe(true);
-            tracing::info!(
-                "this cluster has or had a standby, so a restore will wait for an operator"
-            );
+            write(timeline, record)?;
         } else if is_recorded && now.duration_since(self.heard_at) > SILENCE_MAX {
             // First, because a deletion that fails may have taken effect.
             record.observe(false);

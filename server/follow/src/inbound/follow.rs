@@ -10,7 +10,7 @@ use quoin_state::moving::SourceId;
 use quoin_store::mvcc::change_set::{Change, Effect};
 use quoin_store::mvcc::record;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::lease_order::LeaseOrder;
 use super::polls::{Polls, lift_abandoned_fences};
@@ -128,6 +128,7 @@ async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()>
             false => {
                 ancestry::note_fork(session, source).await?;
                 let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+                session.note_source_term(status.header.unwrap_or_default().raft_term);
                 status.revision
             }
         };
@@ -139,15 +140,20 @@ async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()>
     Ok(())
 }
 
-/// Shows the source's leader that this standby lives: another member may serve the stream.
+/// Shows the source's leader that this standby lives: another member may serve the stream. A new
+/// leader hears it at once, because it does not know whether the archive needs a record.
 async fn repeat_announcement(session: &Session, source: &Connection) -> Infallible {
+    let (mut terms, mut announced_term) = (session.source_term.subscribe(), 0);
     loop {
-        sleep(ANNOUNCEMENT_PAUSE).await;
-        // An announcement during a cut raises the fence, which is the cut's own step.
-        if session.phase() == MovePhase::Following {
-            // The session's other calls report a source that fails.
-            let _ = session.announce(source).await;
+        let elected = async { drop(terms.wait_for(|term| *term != announced_term).await) };
+        let _ = timeout(ANNOUNCEMENT_PAUSE, elected).await;
+        let term = *terms.borrow();
+        // An announcement during a cut raises the fence, which is the cut's own step. The session's
+        // other calls report a source that fails.
+        if session.phase() == MovePhase::Following && session.announce(source).await.is_ok() {
+            announced_term = term;
         }
+        sleep(TICK).await;
     }
 }
 
@@ -279,6 +285,7 @@ impl Following {
                 Err(_) => {}
             }
             self.index.send_replace(spool.index);
+            session.note_source_term(spool.term);
         }
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Spool {
     pub(crate) epoch: Option<EpochId>,
     /// Of a feed: the timeline in the source's archive; may be empty.
     pub(crate) timeline: String,
+    /// Of a feed: the source's Raft term.
+    pub(crate) term: u64,
     /// The end of the stream, while the caller commits the changes that came before it.
     failure: Option<Error>,
     source: Arc<Connection>,
@@ -85,6 +87,7 @@ impl Spool {
             users: None,
             epoch: None,
             timeline: String::new(),
+            term: 0,
             failure: None,
             source: Arc::clone(source),
             queue,
@@ -152,6 +155,7 @@ impl Spool {
             changes.extend(sent.changes);
             (self.epoch, self.timeline) = (self.epoch.max(sent.epoch), sent.timeline);
             self.index = self.index.max(reply.index);
+            self.term = reply.header.as_ref().map_or(0, |it| it.raft_term);
             reply.header
         };
         if self.opened_at == 0 {

@@ -167,6 +167,7 @@ impl Verb {
             (_, Seeding) | (Promote, Following) => {
                 "this cluster has no whole copy of its source yet"
             }
+            (Promote, Cutting) => "a switchover is under way; try again once it has fallen back",
             (_, Cutting | Returning | Fenced | Deposed) => "this phase does not allow that",
         };
         self.note(Kind::Failure, refusal);

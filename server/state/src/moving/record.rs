@@ -20,13 +20,14 @@ enum State {
     /// The record may be missing, but no standby has called.
     Unconfirmed,
     Due(Instant),
-    Confirmed,
+    /// It was there at the last look. With a time, a standby has called since.
+    Confirmed(Option<Instant>),
 }
 
-/// Why the archive has no record of a standby that calls.
+/// Why the archive may have no record of a standby that calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrecorded {
-    /// A sound storage may still be writing it.
+    /// A sound storage may still be reading or writing it.
     Pending,
     /// It has taken longer than [`StandbyRecord::TIMEOUT`].
     Overdue,
@@ -51,16 +52,22 @@ impl StandbyRecord {
         match *self.0.lock() {
             State::Due(since) if since.elapsed() > Self::TIMEOUT => Some(Unrecorded::Overdue),
             State::Due(_) => Some(Unrecorded::Pending),
+            // A storage that is down has not lost the record, and must not prevent a switchover.
+            State::Confirmed(Some(since)) if since.elapsed() <= Self::TIMEOUT => {
+                Some(Unrecorded::Pending)
+            }
             _ => None,
         }
     }
 
-    /// Notes that the record is needed.
+    /// Notes that the record is needed, and that the leader is about to look for it.
     pub fn demand(&self) {
         let mut state = self.0.lock();
-        if matches!(*state, State::Unconfirmed) {
-            *state = State::Due(Instant::now());
-        }
+        *state = match *state {
+            State::Unconfirmed => State::Due(Instant::now()),
+            State::Confirmed(_) => State::Confirmed(Some(Instant::now())),
+            state @ (State::Needless | State::Due(_)) => state,
+        };
     }
 
     /// Notes what the archive holds. A demand lasts until the record is there.
@@ -68,8 +75,8 @@ impl StandbyRecord {
         let mut state = self.0.lock();
         *state = match (*state, is_recorded) {
             (State::Needless, _) => State::Needless,
-            (_, true) => State::Confirmed,
-            (State::Due(since), false) => State::Due(since),
+            (_, true) => State::Confirmed(None),
+            (State::Due(since) | State::Confirmed(Some(since)), false) => State::Due(since),
             (_, false) => State::Unconfirmed,
         };
     }
@@ -99,11 +106,13 @@ mod tests {
         record.demand();
         assert_eq!(record.unrecorded(), Some(Unrecorded::Overdue));
         record.observe(true);
-        record.demand();
         assert_eq!(record.unrecorded(), None, "it is recorded");
-        record.observe(false);
         record.demand();
         assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
+        tokio::time::advance(StandbyRecord::TIMEOUT * 2).await;
+        assert_eq!(record.unrecorded(), None, "the storage is only down");
+        record.observe(false);
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Overdue));
         drop(recorder);
         record.observe(false);
         record.demand();
