@@ -521,9 +521,11 @@ fn repair_advice(survey: &Survey, id: u64) -> String {
         |it: &Answer| it.is_quarantined() || it.metrics.is_set("quoin_backend_damaged");
     let mut answers = survey.voters().map(|it| it.answer.as_ref()).peekable();
     if answers.peek().is_some() && answers.all(|it| it.is_some_and(is_damaged)) {
-        return "no voter has a sound copy to repair it from; keep the data directories, and \
-                promote a standby or restore a backup"
-            .to_owned();
+        // The leader's read error may have passed, and a repair that fails changes nothing.
+        return format!(
+            "no voter is known to have a sound copy; keep the data directories, and try 'quoinctl \
+             member repair {id:x}'. If that fails, promote a standby or restore a backup"
+        );
     }
     format!("read its log, and run 'quoinctl member repair {id:x}' with all members in --endpoints")
 }
