@@ -274,9 +274,10 @@ impl Node {
         });
     }
 
-    /// For how long the log's present write has been under way.
-    pub fn writing_for(&self) -> Duration {
-        self.inner.store.writing_for()
+    /// For how long the log's present write, or its oldest read, has been under way.
+    pub fn log_busy_for(&self) -> Duration {
+        let store = &self.inner.store;
+        store.writing_for().max(store.reading_for())
     }
 
     /// The state of the member; cheap.

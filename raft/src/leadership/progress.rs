@@ -88,9 +88,11 @@ fn obstacles<S: StateMachine>(
     let committed = core.raft.data_metrics().borrow_watched().local_committed;
     let is_spared = committed.map_or(0, |id| shown(&id).index) > core.log_store.durable().index();
     let is_slower = core.log_store.writing_for() >= timeout.max(core.quorum_sync_time() * 2);
+    // The follower that waits for those entries stays behind until another member leads.
+    let is_unread = core.log_store.reading_for() >= hung.max(core.quorum_sync_time() * 2);
     let found = [
         (unreached >= hung).then_some(Obstacle::Dial),
-        (is_slower && is_spared && core.is_leader()).then_some(Obstacle::Log),
+        ((is_slower && is_spared || is_unread) && core.is_leader()).then_some(Obstacle::Log),
         is_stalled.then_some(Obstacle::Replication),
         (delay >= hung).then_some(Obstacle::Apply),
     ];

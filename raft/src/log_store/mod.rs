@@ -129,6 +129,7 @@ impl LogStore {
                 cipher: config.wal.cipher.clone(),
                 latest_vote: watch::Sender::new(state.vote),
                 sync_times: Mutex::default(),
+                reads: Default::default(),
                 state: Mutex::new(state),
                 pool,
                 metrics,
@@ -271,6 +272,11 @@ impl LogStore {
         self.shared.wal.writing_for()
     }
 
+    /// For how long the oldest read of the log's files has been under way.
+    pub(crate) fn reading_for(&self) -> std::time::Duration {
+        self.shared.reads.longest()
+    }
+
     /// Writes and syncs what is pending and stops the writer. May block.
     pub(crate) fn close(&self) -> Result<(), Error> {
         Ok(self.shared.wal.close()?)
@@ -292,6 +298,7 @@ pub(crate) struct Shared {
     /// See [`LogStore::latest_vote`].
     latest_vote: watch::Sender<Option<Vote>>,
     sync_times: Mutex<sync_time::SyncTimes>,
+    reads: quoin_wal::storage::ReadTimer,
     pub(crate) state: Mutex<State>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,

@@ -93,7 +93,7 @@ impl Shared {
         bytes_max: usize,
     ) -> Result<Vec<quoin_wal::Entry>, Error> {
         loop {
-            match self.wal.read(range.clone(), bytes_max) {
+            match self.reads.time(|| self.wal.read(range.clone(), bytes_max)) {
                 // Each round narrows the range, and an empty range is never refused.
                 Err(quoin_wal::Error::OutOfRange { first, next, .. })
                     if range.start < first || range.end > next =>

@@ -223,3 +223,29 @@ async fn a_follower_with_a_hanging_disk_is_not_heard_and_gets_no_leadership() {
     disk.hang(false);
     cluster.stop().await;
 }
+
+/// The cluster is idle, so no write of the leader shows that its disk hangs.
+#[tokio::test]
+async fn a_leader_that_cannot_read_what_a_follower_lacks_makes_way() {
+    let tune = |config: &mut Config| {
+        quick(config);
+        config.cache_bytes_max = 0;
+    };
+    let net = Net::Memory(MemoryNetwork::new());
+    let mut cluster = Cluster::start_on_faulty_disks(&net, 3, tune).await;
+    let behind = (cluster.leader().await + 1) % 3;
+    cluster.members[behind].stop().await;
+    let leader = cluster.leader().await;
+    for value in 0..20 {
+        cluster.propose(leader, &format!("k={value}")).await;
+    }
+    let log = cluster.members[leader].store.clone().unwrap();
+    until(|| log.writing_for().is_zero()).await;
+    drop(log);
+    let disk = cluster.members[leader].storage.clone().unwrap();
+    disk.hang(true);
+    cluster.members[behind].start().await;
+    until(|| cluster.members[behind].value("k").as_deref() == Some("19")).await;
+    disk.hang(false);
+    cluster.stop().await;
+}

@@ -13,7 +13,7 @@ pub enum Part {
     Raft,
     /// The application of committed entries.
     Apply,
-    /// The thread that writes the log.
+    /// The thread that writes the log, and any that reads it from the disk.
     Log,
     /// The thread that writes the state, and any that reads it from the disk.
     Backend,

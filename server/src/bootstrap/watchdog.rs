@@ -137,7 +137,7 @@ impl Watchdog {
                 let before = std::mem::replace(&mut self.applied_index, now.applied_index);
                 unless(now.applied_index > before || now.applied_index == now.committed_index)
             }
-            Part::Log => node.writing_for(),
+            Part::Log => node.log_busy_for(),
             Part::Backend => (self.backend_step)(),
         }
     }

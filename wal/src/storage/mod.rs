@@ -13,6 +13,7 @@ mod faulty;
 mod file;
 mod memory;
 mod read_only;
+mod read_timer;
 mod volume;
 
 use std::fmt::Debug;
@@ -25,6 +26,7 @@ pub use faulty::{FaultyStorage, Loss};
 pub use file::{FileStorage, create_directory, is_absent, remove_tree, rename_durably};
 pub use memory::MemoryStorage;
 pub use read_only::ReadOnlyStorage;
+pub use read_timer::ReadTimer;
 pub use volume::volume_available_bytes;
 
 /// A file system as the log sees it. Any thread may call any method at any

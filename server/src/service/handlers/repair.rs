@@ -59,12 +59,16 @@ impl RepairService {
         let replaced = context.node.replace_state().await;
         let installed_index = replaced.map_err(|error| status::not_replaced(&error))?;
         let verified_index = self.verify(installed_index).await?;
+        // The comparisons read through the caches, which hide a disk that still fails.
+        let read = context.backend.read_back().await;
+        read.map_err(|error| status::internal(&error))?;
         if divergence.is_of_hash {
-            self.verify_stored(installed_index).await?;
-        }
-        if let Some(damage) = context.backend.damage() {
-            // The disk still fails, and the member would be quarantined again at once.
-            return Err(status::internal(&damage));
+            tokio::select! {
+                biased;
+                // A hash that meets damage never arrives.
+                damage = self.meets_damage() => return Err(damage),
+                compared = self.verify_stored(installed_index) => compared?,
+            }
         }
         self.release().await?;
         context.metrics.digest.repairs_total.inc();
@@ -134,6 +138,15 @@ impl RepairService {
             }
             if Instant::now() >= deadline {
                 return Ok(None);
+            }
+            tokio::time::sleep(VERIFY_PAUSE).await;
+        }
+    }
+
+    async fn meets_damage(&self) -> Status {
+        loop {
+            if let Some(damage) = self.context.backend.damage() {
+                return status::internal(&damage);
             }
             tokio::time::sleep(VERIFY_PAUSE).await;
         }

@@ -257,6 +257,17 @@ impl Backend {
         async { answer.await.unwrap_or(Err(Error::Closed)) }
     }
 
+    /// Reads the whole state back from the disk, past the caches.
+    ///
+    /// # Errors
+    ///
+    /// It cannot be read; [`Self::damage`] then says so too.
+    #[doc(hidden)]
+    pub fn read_back(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
+        let answer = self.shared().order_read_back();
+        async { answer.await.unwrap_or(Err(Error::Closed)) }
+    }
+
     /// Checkpoints what is committed and stops the checkpoint thread. Blocks.
     /// Reads still work; the engine closes with the last view.
     ///

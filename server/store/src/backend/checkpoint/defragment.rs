@@ -6,8 +6,9 @@
 //! move, a stop ends it. The move ends however much is written beside it, because
 //! after each checkpoint twice of what that added is copied before the next.
 //!
-//! Without room for a move, the files shrink in place. A pass of the scrub at full speed then
-//! tells whether damage, or data under a rotated key, is left.
+//! Without room for a move, the files shrink in place. Either way a pass of the scrub at full speed
+//! follows, because a failing disk may take writes that it cannot read back. It also tells whether
+//! data under a rotated key is left in place. A repair orders that pass alone.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -17,7 +18,7 @@ use tokio::sync::oneshot;
 use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, FULL_PERCENT};
 use super::recycle::{RETRY_PAUSE, Step};
-use super::scrub::{Pass, STEP_BYTES};
+use super::scrub::Pass;
 use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
 
@@ -29,6 +30,10 @@ pub(super) type Waiter = oneshot::Sender<Result<(), Error>>;
 pub(super) struct Defragmentation {
     waiters: Vec<Waiter>,
     phase: Phase,
+    /// Only the verification was ordered, so the metrics do not count it.
+    is_read_back: bool,
+    /// The files are new, so nothing in them can have an older key or format.
+    is_replaced: bool,
     started: Instant,
     /// The allocated size when it began, which the size at its end does not exceed.
     began_bytes: u64,
@@ -49,7 +54,7 @@ enum Phase {
     Settle,
     /// The state moves.
     Move,
-    /// The state could not move, and is read back. `None` before the first step.
+    /// The state is read back. `None` before the first step.
     Verify(Option<Pass>),
 }
 
@@ -66,8 +71,23 @@ impl Checkpointer {
             return;
         }
         self.show_defragmenting(true);
+        self.defragmentation = Some(self.new_defragmentation(waiters));
+    }
+
+    /// Begins only the verification, of a state that has just been installed.
+    pub(super) fn begin_read_back(&mut self, waiters: Vec<Waiter>) {
         self.defragmentation = Some(Defragmentation {
+            is_read_back: true,
+            ..self.new_defragmentation(waiters)
+        });
+        self.verify_new_files();
+    }
+
+    fn new_defragmentation(&self, waiters: Vec<Waiter>) -> Defragmentation {
+        Defragmentation {
             waiters,
+            is_read_back: false,
+            is_replaced: false,
             started: Instant::now(),
             shrunk_at_bytes: u64::MAX,
             has_older_key: false,
@@ -76,19 +96,40 @@ impl Checkpointer {
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
             },
-        });
+        }
     }
 
     fn hot_bytes(&self) -> u64 {
         self.shared.unwritten_stored_bytes.load(Ordering::Acquire) as u64
     }
 
-    /// The files were replaced, or shrunk and verified: ends the defragmentation, if there is one.
-    pub(super) fn note_rewritten(&mut self) {
+    /// A move or an installation has replaced the files.
+    pub(super) fn note_replaced(&mut self) {
+        self.note_rewritten();
+        self.verify_new_files();
+    }
+
+    fn note_rewritten(&self) {
         let running = self.defragmentation.as_ref();
         let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
         let space = &self.shared.space;
         space.note_rewritten(self.hot_bytes(), bytes_max);
+    }
+
+    /// If nobody waits for the result, that is left to the scrub.
+    fn verify_new_files(&mut self) {
+        let is_on_disk = self.is_on_disk();
+        match &mut self.defragmentation {
+            Some(running) if is_on_disk => {
+                running.failures_before = self.cold.as_ref().map_or(0, |it| it.failures_count());
+                (running.is_replaced, running.has_older_key) = (true, false);
+                running.phase = Phase::Verify(None);
+            }
+            _ => self.succeed(),
+        }
+    }
+
+    fn succeed(&mut self) {
         self.shared.is_verified.store(true, Ordering::Relaxed);
         self.end_defragmentation(&Ok(()));
     }
@@ -96,15 +137,19 @@ impl Checkpointer {
     /// Tells who waits, if anybody does.
     pub(super) fn end_defragmentation(&mut self, result: &Result<(), Error>) {
         let Some(Defragmentation {
-            waiters, started, ..
+            waiters,
+            started,
+            is_read_back,
+            ..
         }) = self.defragmentation.take()
         else {
             return;
         };
-        self.shared
-            .config
-            .observe(|disk| &disk.backend_defrag_duration_seconds, started);
-        self.show_defragmenting(false);
+        if !is_read_back {
+            let config = &self.shared.config;
+            config.observe(|disk| &disk.backend_defrag_duration_seconds, started);
+            self.show_defragmenting(false);
+        }
         for waiter in waiters {
             // One that went away does not want to know.
             let _ = waiter.send(result.clone());
@@ -166,10 +211,12 @@ impl Checkpointer {
         match step {
             Step::Going => Ok(()),
             Step::Moved => {
-                self.note_rewritten();
+                self.note_replaced();
                 Ok(())
             }
-            Step::GivenUp if self.defragmentation.is_some() => self.shrink_in_place(),
+            Step::GivenUp if self.defragmentation.is_some() && !self.is_verifying() => {
+                self.shrink_in_place()
+            }
             Step::GivenUp => Ok(()),
         }
     }
@@ -208,7 +255,7 @@ impl Checkpointer {
                 running.failures_before = self.cold.as_ref().map_or(0, |it| it.failures_count());
                 running.phase = Phase::Verify(None);
             }
-            _ => self.note_rewritten(),
+            _ => self.note_replaced(),
         }
         Ok(())
     }
@@ -229,7 +276,7 @@ impl Checkpointer {
         let cipher = self.shared.config.cipher.clone();
         let older_key_uses = || cipher.as_ref().map(|it| it.older_key_uses());
         let uses_before = older_key_uses();
-        if let Err(error) = self.check_some(&cold, &mut pass, STEP_BYTES) {
+        if let Err(error) = self.check_some(&cold, &mut pass, STEP.budget_bytes) {
             // After a checksum error sled refuses every call until it is reopened.
             cold.engine()?.drop_caches()?;
             if error.is_damage() {
@@ -241,7 +288,7 @@ impl Checkpointer {
         let Some(running) = &mut self.defragmentation else {
             unreachable!("a check ends no defragmentation");
         };
-        running.has_older_key |= older_key_uses() != uses_before;
+        running.has_older_key |= !running.is_replaced && older_key_uses() != uses_before;
         let is_decided = running.has_older_key && cold.damage().is_none();
         if pass.has_ended() {
             if let Err(damage) = cold.note_verified(running.failures_before) {
@@ -252,12 +299,15 @@ impl Checkpointer {
             running.phase = Phase::Verify(Some(pass));
             return Ok(());
         }
-        if running.has_older_key {
+        if running.is_replaced {
+            self.succeed();
+        } else if running.has_older_key {
             self.refuse_without_room("encrypt all data with the newest key");
         } else if self.is_outdated() {
             self.refuse_without_room("convert the state to the new format");
         } else {
             self.note_rewritten();
+            self.succeed();
         }
         Ok(())
     }
@@ -272,7 +322,7 @@ impl Checkpointer {
     }
 }
 
-/// Rewritten per commit: bounds what an engine holds back, and what others wait for.
+/// Rewritten or read back per step: bounds what an engine holds back, and what others wait for.
 const STEP: Effort = Effort {
     budget_bytes: 32 << 20,
     live_percent_min: FULL_PERCENT,

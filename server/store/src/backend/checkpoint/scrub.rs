@@ -270,6 +270,6 @@ impl Checkpointer {
 /// Longest wait for the first pass, and for a state that can be scrubbed.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 /// Read per step: what a checkpoint may have to wait for.
-pub(super) const STEP_BYTES: u64 = 1 << 20;
+const STEP_BYTES: u64 = 1 << 20;
 /// On a slow disk, a step is followed by three times its own duration without one.
 const IDLE_PARTS: u32 = 3;

@@ -13,6 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use quoin_base::contained;
 use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
+use quoin_raft::storage::ReadTimer;
 use tokio::sync::{Notify, watch};
 
 use super::checkpointer::Checkpointer;
@@ -30,7 +31,6 @@ use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
 use crate::backend::format::table::Table;
 use crate::backend::view::cold::ColdStore;
-use crate::backend::view::read_timer::ReadTimer;
 use crate::backend::view::read_view::View;
 use crate::backend::view::segment::Arena;
 

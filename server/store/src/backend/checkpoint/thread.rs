@@ -29,6 +29,7 @@ use crate::backend::format::position::Recovered;
 pub(crate) struct Orders {
     checkpoints: Vec<oneshot::Sender<Result<Recovered, Error>>>,
     defragments: Vec<DefragmentWaiter>,
+    read_backs: Vec<DefragmentWaiter>,
     install: Option<(Box<Staged>, InstallWaiter)>,
     stop: Option<Stop>,
     /// A new pass of the scrub is to begin now.
@@ -56,6 +57,7 @@ enum Task {
     Wait(Option<Instant>),
     Checkpoint(Vec<oneshot::Sender<Result<Recovered, Error>>>),
     Defragment(Vec<DefragmentWaiter>),
+    ReadBack(Vec<DefragmentWaiter>),
     Install(Box<Staged>, InstallWaiter),
     /// Checkpoint if there is garbage to collect.
     Look,
@@ -66,7 +68,7 @@ enum Task {
     /// A step of the scrub.
     Scrub,
     HastenScrub,
-    /// A step of the pass that ends a defragmentation in place.
+    /// A step of the pass that ends a defragmentation.
     Verify,
     Stop(Stop),
 }
@@ -105,11 +107,23 @@ impl Shared {
 
     /// Asks for a full pass of space collection.
     pub(crate) fn order_defragment(&self) -> oneshot::Receiver<Result<(), Error>> {
+        self.order(|orders| &mut orders.defragments)
+    }
+
+    /// Asks for the whole state to be read back from the disk, at full speed.
+    pub(crate) fn order_read_back(&self) -> oneshot::Receiver<Result<(), Error>> {
+        self.order(|orders| &mut orders.read_backs)
+    }
+
+    fn order(
+        &self,
+        waiters: fn(&mut Orders) -> &mut Vec<DefragmentWaiter>,
+    ) -> oneshot::Receiver<Result<(), Error>> {
         let (sender, receiver) = oneshot::channel();
         let mut orders = self.orders.lock();
         match &orders.ended {
             Some(error) => drop(sender.send(Err(error.clone()))),
-            None => orders.defragments.push(sender),
+            None => waiters(&mut orders).push(sender),
         }
         self.signal(&mut orders);
         receiver
@@ -187,7 +201,8 @@ impl Shared {
         for waiter in orders.checkpoints.drain(..) {
             let _ = waiter.send(Err(error.clone()));
         }
-        for waiter in orders.defragments.drain(..) {
+        let read_backs = std::mem::take(&mut orders.read_backs);
+        for waiter in orders.defragments.drain(..).chain(read_backs) {
             let _ = waiter.send(Err(error.clone()));
         }
         if let Some((_, waiter)) = orders.install.take() {
@@ -288,12 +303,13 @@ impl Checkpointer {
                     self.begin_defragmentation(waiters);
                     continue;
                 }
+                Task::ReadBack(waiters) => self.begin_read_back(waiters),
                 Task::Install(staged, waiter) => {
                     let result = self.install(*staged).map_err(explained);
                     let _ = waiter.send(result.clone());
                     result?;
                     // A state that has just been written has nothing to give back.
-                    self.note_rewritten();
+                    self.note_replaced();
                 }
                 Task::Recycle => {
                     let step = self.recycle_step().await;
@@ -344,6 +360,9 @@ impl Checkpointer {
         }
         if !orders.defragments.is_empty() && !is_defragmenting {
             return Task::Defragment(std::mem::take(&mut orders.defragments));
+        }
+        if !orders.read_backs.is_empty() && !is_defragmenting {
+            return Task::ReadBack(std::mem::take(&mut orders.read_backs));
         }
         let now = Instant::now();
         if self.recycle_not_before.is_some_and(|at| at <= now) {

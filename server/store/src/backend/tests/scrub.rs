@@ -261,3 +261,23 @@ fn a_pass_reads_everything_and_no_faster_than_its_rate() {
     assert!(began.elapsed() >= Duration::from_millis(300));
     assert!(backend.scrub_counters().bytes.load(Ordering::Relaxed) > 3_500_000);
 }
+
+#[test]
+fn new_files_are_read_back_past_the_caches_although_the_scrub_is_off() {
+    for kind in ON_DISK {
+        let place = Place::new(kind);
+        let mut config = place.config();
+        config.scrub_interval = Duration::ZERO;
+        let backend = place.try_open(config).unwrap();
+        commit(&backend, 1);
+        wait(backend.defragment()).unwrap();
+        let read_bytes = backend.scrub_counters().bytes.load(Ordering::Relaxed);
+        assert!(read_bytes >= 500 * value(100).len() as u64, "{kind:?}");
+
+        wait(backend.read_back()).unwrap();
+        let read = backend.read().record(Revision::new(100, 0)).unwrap();
+        assert!(rot(place.directory.path(), &read.unwrap()[..16]) > 0);
+        assert!(wait(backend.read_back()).is_err(), "{kind:?}");
+        assert!(backend.damage().is_some(), "{kind:?}");
+    }
+}

@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quoin_raft::storage::ReadTimer;
 
 use super::block_cache::BlockCache;
 use super::block_file::BlockFile;
-use super::read_timer::ReadTimer;
 use crate::backend::engine::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use crate::backend::engine::{ALLOCATOR_STATE, Change, Engine, EngineTable, OpenEngine, RowKey};
 use crate::backend::error::{Error, READ_FAILED};

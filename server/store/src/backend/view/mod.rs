@@ -12,7 +12,6 @@ pub(crate) mod dead_marks;
 pub(crate) mod directory;
 mod extents;
 pub(crate) mod packed_keys;
-pub(super) mod read_timer;
 pub(crate) mod read_transaction;
 pub(crate) mod read_view;
 pub(crate) mod record_infos;

@@ -1,6 +1,6 @@
 //! Times the reads that wait for the disk.
 //!
-//! A disk can hang on one sector while it takes writes, so no checkpoint would show it.
+//! A disk can hang on one sector while it takes writes, so no append or checkpoint would show it.
 
 use std::time::{Duration, Instant};
 
@@ -8,19 +8,20 @@ use parking_lot::Mutex;
 
 /// When each read that is under way began.
 #[derive(Debug, Default)]
-pub(crate) struct ReadTimer(Mutex<Vec<Instant>>);
+pub struct ReadTimer(Mutex<Vec<Instant>>);
 
 struct Timed<'a>(&'a ReadTimer, Instant);
 
 impl ReadTimer {
-    pub(super) fn time<T>(&self, read: impl FnOnce() -> T) -> T {
+    /// Runs `read`, and counts it meanwhile.
+    pub fn time<T>(&self, read: impl FnOnce() -> T) -> T {
         let timed = Timed(self, Instant::now());
         self.0.lock().push(timed.1);
         read()
     }
 
     /// For how long the oldest read has waited; zero if there is none.
-    pub(crate) fn longest(&self) -> Duration {
+    pub fn longest(&self) -> Duration {
         let oldest = self.0.lock().iter().min().copied();
         oldest.map(|it| it.elapsed()).unwrap_or_default()
     }
