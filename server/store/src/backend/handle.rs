@@ -222,8 +222,8 @@ impl Backend {
     }
 
     /// What could not be read of the state on disk, the first time; the rest can be
-    /// read. A state that takes its place begins without. Nothing after a failure: an
-    /// engine that could not write refuses reads as well, of files that are sound.
+    /// read. A state that takes its place has it until it has been read back. Nothing after a
+    /// failure: an engine that could not write refuses reads as well, of files that are sound.
     pub fn damage(&self) -> Option<Error> {
         if self.shared().failure.borrow().is_some() {
             return None;
@@ -232,7 +232,7 @@ impl Backend {
         view.directory.cold.as_ref()?.damage()
     }
 
-    /// Whether a scrub or a rewrite has passed over the whole state since it was opened.
+    /// Whether the whole state has been read back from the disk since it was opened.
     #[doc(hidden)]
     pub fn is_verified(&self) -> bool {
         self.shared().is_verified.load(Ordering::Relaxed)

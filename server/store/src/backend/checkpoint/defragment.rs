@@ -10,17 +10,20 @@
 //! follows, because a failing disk may take writes that it cannot read back. It also tells whether
 //! data under a rotated key is left in place. A repair orders that pass alone.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use quoin_base::error_chain::error_chain;
 use tokio::sync::oneshot;
 
 use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, FULL_PERCENT};
 use super::recycle::{RETRY_PAUSE, Step};
-use super::scrub::Pass;
+use super::scrub::{Pass, may_be_postponed};
 use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
+use crate::backend::view::cold::ColdStore;
 
 /// Who waits for a defragmentation.
 pub(super) type Waiter = oneshot::Sender<Result<(), Error>>;
@@ -74,7 +77,7 @@ impl Checkpointer {
         self.defragmentation = Some(self.new_defragmentation(waiters));
     }
 
-    /// Begins only the verification, of a state that has just been installed.
+    /// Begins only the verification, of files that are new.
     pub(super) fn begin_read_back(&mut self, waiters: Vec<Waiter>) {
         self.defragmentation = Some(Defragmentation {
             is_read_back: true,
@@ -103,10 +106,15 @@ impl Checkpointer {
         self.shared.unwritten_stored_bytes.load(Ordering::Acquire) as u64
     }
 
-    /// A move or an installation has replaced the files.
+    /// A move or an installation has replaced the files. They are left to the scrub, unless a
+    /// caller waits or the old ones were damaged.
     pub(super) fn note_replaced(&mut self) {
         self.note_rewritten();
-        self.verify_new_files();
+        if self.defragmentation.is_some() {
+            self.verify_new_files();
+        } else if self.cold.iter().any(|it| it.damage().is_some()) {
+            self.begin_read_back(Vec::new());
+        }
     }
 
     fn note_rewritten(&self) {
@@ -116,7 +124,6 @@ impl Checkpointer {
         space.note_rewritten(self.hot_bytes(), bytes_max);
     }
 
-    /// If nobody waits for the result, that is left to the scrub.
     fn verify_new_files(&mut self) {
         let is_on_disk = self.is_on_disk();
         match &mut self.defragmentation {
@@ -276,10 +283,11 @@ impl Checkpointer {
         let cipher = self.shared.config.cipher.clone();
         let older_key_uses = || cipher.as_ref().map(|it| it.older_key_uses());
         let uses_before = older_key_uses();
-        if let Err(error) = self.check_some(&cold, &mut pass, STEP.budget_bytes) {
+        if let Err(error) = self.check_for_a_step(&cold, &mut pass) {
             // After a checksum error sled refuses every call until it is reopened.
             cold.engine()?.drop_caches()?;
-            if error.is_damage() {
+            tracing::error!(error = error_chain(&error), "cannot read the state back");
+            if !may_be_postponed(&error) {
                 cold.unreadable(error.clone());
             }
             self.end_defragmentation(&Err(error));
@@ -312,6 +320,15 @@ impl Checkpointer {
         Ok(())
     }
 
+    /// Bounded in time too, because checkpoints wait meanwhile, and a long step counts as a hang.
+    fn check_for_a_step(&mut self, cold: &Arc<ColdStore>, pass: &mut Pass) -> Result<(), Error> {
+        let (began, mut bytes) = (Instant::now(), 0);
+        while !pass.has_ended() && bytes < STEP.budget_bytes && began.elapsed() < VERIFY_STEP_MAX {
+            bytes += self.check_some(cold, pass, 1)?;
+        }
+        Ok(())
+    }
+
     /// Fails the defragmentation, because the operator expects of it what only a move does.
     fn refuse_without_room(&mut self, undone: &'static str) {
         self.end_defragmentation(&Err(Error::NotDefragmented {
@@ -327,3 +344,4 @@ const STEP: Effort = Effort {
     budget_bytes: 32 << 20,
     live_percent_min: FULL_PERCENT,
 };
+const VERIFY_STEP_MAX: Duration = Duration::from_millis(250);

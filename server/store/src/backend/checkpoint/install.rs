@@ -39,6 +39,7 @@ impl Checkpointer {
             .observe(|disk| &disk.snap_fsync_duration_seconds, switching);
         failpoint!("backend-install-after-switch");
         if let Some(old) = self.cold.replace(Arc::clone(&cold)) {
+            cold.inherit_damage(&old);
             old.set_obsolete(true);
         }
         self.next_id = loaded.meta.next_id;

@@ -350,6 +350,7 @@ impl Checkpointer {
         self.is_current = false;
         let target = Arc::clone(&recycling.target);
         let old = self.cold.replace(Arc::clone(&target));
+        old.iter().for_each(|old| target.inherit_damage(old));
         self.carry_out(&mut job, &target).await?;
         failpoint!("backend-recycle-after-switch");
         if let Some(old) = old {

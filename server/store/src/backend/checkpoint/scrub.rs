@@ -146,11 +146,8 @@ impl Checkpointer {
                 self.scrub.due = Some(Instant::now() + at_rate.max(began.elapsed() * IDLE_PARTS));
                 self.scrub.pass = Some(pass);
             }
-            // A file could not be opened, for example for want of descriptors.
-            Err(ref error @ Error::Io { ref source, .. })
-                if source.kind() != ErrorKind::NotFound =>
-            {
-                tracing::warn!(error = error_chain(error), "scrub postponed");
+            Err(error) if may_be_postponed(&error) => {
+                tracing::warn!(error = error_chain(&error), "scrub postponed");
                 self.scrub.rest(RETRY_PAUSE);
                 self.scrub.pass = Some(pass);
             }
@@ -265,6 +262,11 @@ impl Checkpointer {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Whether a file could not be opened, for example for want of descriptors. That is no damage.
+pub(super) fn may_be_postponed(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if source.kind() != ErrorKind::NotFound)
 }
 
 /// Longest wait for the first pass, and for a state that can be scrubbed.

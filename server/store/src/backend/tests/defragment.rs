@@ -165,6 +165,8 @@ fn the_move_ends_though_more_is_written_than_a_step_copies() {
         opener.set(move |call| {
             let (backend, entries) = &*in_hook;
             if let (Call::Commit, Some(backend)) = (call, &*backend.lock())
+                // The read-back follows the move, and ends at what was stored when it began.
+                && backend.scrub_counters().bytes.load(Ordering::Relaxed) == 0
                 && count.fetch_add(1, Ordering::Relaxed) < STEPS_MAX
             {
                 // Ten million bytes.

@@ -281,3 +281,24 @@ fn new_files_are_read_back_past_the_caches_although_the_scrub_is_off() {
         assert!(backend.damage().is_some(), "{kind:?}");
     }
 }
+
+#[test]
+fn a_report_of_damage_outlasts_new_files_until_they_are_read_back() {
+    let place = Place::new(EngineKind::Redb);
+    let mut config = place.config();
+    (config.scrub_interval, config.space_bytes_per_second) = (Duration::ZERO, 1 << 30);
+    let backend = place.try_open(config).unwrap();
+    (1..=40).for_each(|index| commit(&backend, index));
+    wait(backend.checkpoint()).unwrap();
+    let cold = || backend.shared().view.load().directory.cold.clone().unwrap();
+    cold().corrupt(
+        crate::backend::engine::EngineTable::Block,
+        1,
+        "a read has failed",
+    );
+    discard_most(&backend, 40 * 500 + 2);
+    wait(backend.checkpoint()).unwrap();
+    until("the end of the report", || backend.damage().is_none());
+    assert!(cold().generation > 1, "the state has not moved by itself");
+    assert!(backend.scrub_counters().bytes.load(Ordering::Relaxed) > 0);
+}

@@ -141,6 +141,13 @@ impl ColdStore {
         damage.clone().map_or(Ok(()), Err)
     }
 
+    /// New files on the same disk are under suspicion until they have been read back.
+    pub(crate) fn inherit_damage(&self, replaced: &Self) {
+        if let Some(damage) = replaced.damage().filter(|_| !self.opener.is_volatile()) {
+            self.unreadable(damage);
+        }
+    }
+
     pub(crate) fn failures_count(&self) -> u64 {
         self.failures_count.load(Ordering::Relaxed)
     }
