@@ -134,7 +134,8 @@ pub(crate) async fn fetch<S: StateMachine>(
 }
 
 fn interrupted() -> ReplaceError {
-    ReplaceError::Transfer("the transfer was interrupted".into())
+    let text = "the transfer was interrupted; this member's log says why, such as a full volume";
+    ReplaceError::Transfer(text.into())
 }
 
 /// Waits until the local log holds durably, as committed, what `upto` names.

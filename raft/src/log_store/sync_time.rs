@@ -26,13 +26,13 @@ impl SyncTimes {
 }
 
 impl LogStore {
-    /// The latest sync time, or the age of the write under way if that is more.
+    /// The latest sync time, or the age of a write or read under way if that is more.
     pub(crate) fn sync_time(&self) -> Duration {
         let times = self.sync_times();
         let is_fresh = times.sampled.is_some_and(|at| at.elapsed() < FRESH_FOR);
         let latest = times.samples.latest().filter(|_| is_fresh);
         let known = latest.or(times.samples.min()).unwrap_or_default();
-        known.max(self.writing_for())
+        known.max(self.writing_for()).max(self.reading_for())
     }
 
     /// The shortest of the recent sync times.
