@@ -82,3 +82,33 @@ async fn a_new_leader_hears_of_the_standby_at_once() {
     fs::remove_file(&record).unwrap();
     recorded().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_timeline_that_has_lost_objects_gets_the_record_before_it_gets_them() {
+    let (site, record) = primary(1).await;
+    let (mut standby, _archive) = standby_of(&site).await;
+    let paired = record.with_file_name("paired.json");
+    let is_there = async |path: &PathBuf| {
+        let found = wait::until_true("the object", wait::DEADLINE, || path.is_file());
+        found.await.unwrap();
+    };
+    is_there(&paired).await;
+    standby.kill_all().unwrap();
+    let head = site.head();
+    for path in [&record, &paired, &head] {
+        fs::remove_file(path).unwrap();
+    }
+    is_there(&head).await;
+    assert!(record.is_file() && paired.is_file());
+
+    // An idle cluster's storage returns to the time before the standby, with the same head.
+    site.wait_archived().await;
+    for path in [&record, &paired] {
+        fs::remove_file(path).unwrap();
+    }
+    // The first write may join a round that has already looked.
+    for line in ["put a 1", "put b 2"] {
+        site.write(&[line]).await;
+    }
+    assert!(record.is_file() && paired.is_file());
+}

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::chain::{Chain, Repair};
-use super::{error::Error, fork, monitor, worker::Worker};
+use super::{error::Error, fork, monitor, standby_record, worker::Worker};
 
 /// The pauses after failed rounds.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
@@ -161,9 +161,11 @@ impl Rounds<'_> {
             && Instant::now() < self.next_survey
             && chain.timeline.id() == self.worker.member.mark().timeline
         {
-            let checked = self
-                .worker
-                .run(|_| Ok(chain.is_in_place()?.then_some(chain)));
+            let checked = self.worker.run(|worker| {
+                let is_in_place =
+                    chain.is_in_place()? && standby_record::is_in_place(&worker, &chain.timeline)?;
+                Ok(is_in_place.then_some(chain))
+            });
             if let Some(chain) = checked.await? {
                 return Ok(chain);
             }
@@ -189,6 +191,7 @@ impl Rounds<'_> {
             monitor::add_time_marks(member, archive, archived);
         }
         let (timeline, survey) = fork::survey(self.worker).await?;
+        standby_record::precede_uploads(self.worker, &timeline).await;
         let mark = member.mark();
         if mark.archived.is_none() && !mark.distrusted.is_empty() {
             let old = Timeline::new(Arc::clone(&archive.target.storage), &mark.distrusted);

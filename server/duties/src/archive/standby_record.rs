@@ -45,13 +45,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         };
         match worker.run(update).await {
             Ok(updated) => hearing = updated,
-            Err(error) => {
-                let error = worker.archive.count_failure(&error);
-                tracing::warn!(
-                    error,
-                    "cannot record the standby in the archive; it is retried"
-                );
-            }
+            Err(error) => log_failure(worker, &error),
         }
         tokio::select! {
             biased;
@@ -63,13 +57,38 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     }
 }
 
-/// A base makes a new or emptied timeline restorable, so the record goes first. A failure must not
-/// stop the backup; [`run`] retries and reports it. Blocks.
-pub(super) fn precede_base(worker: &Worker, timeline: &Timeline) {
-    let moving = &worker.member.moving;
-    if moving.mark().has_had_standby() && timeline.has_had_standby().is_ok_and(|it| !it) {
-        let _ = write(timeline, moving.standby_record());
+/// Checked in each round, because a storage can return to a time that differs in nothing else.
+/// Blocks.
+pub(super) fn is_in_place(worker: &Worker, timeline: &Timeline) -> Result<bool, Error> {
+    Ok(!worker.member.moving.mark().has_had_standby() || timeline.has_had_standby()?)
+}
+
+/// Follows each survey, which may have found a new, emptied or older timeline. The record so
+/// precedes the uploads that make it restorable. A failure must not stop those; it stays reported.
+pub(super) async fn precede_uploads(worker: &Worker, timeline: &Timeline) {
+    if !worker.member.moving.mark().has_had_standby() {
+        return;
     }
+    let timeline = timeline.clone();
+    let look = move |worker: Worker| {
+        let record = worker.member.moving.standby_record();
+        match timeline.has_had_standby()? {
+            true => record.observe(timeline.has_standby()?),
+            false => write(&timeline, record)?,
+        }
+        Ok(())
+    };
+    if let Err(error) = worker.run(look).await {
+        log_failure(worker, &error);
+    }
+}
+
+fn log_failure(worker: &Worker, error: &super::error::Error) {
+    let error = worker.archive.count_failure(error);
+    tracing::warn!(
+        error,
+        "cannot record the standby in the archive; it is retried"
+    );
 }
 
 /// For a timeline that lacks the record. Blocks.

@@ -213,7 +213,6 @@ impl Worker {
         let (revision, bytes) = (base.to.revision, state.layout.image_bytes());
         tracing::info!(revision, bytes, "uploading a base to the archive");
         self.run(move |worker| {
-            super::standby_record::precede_base(&worker, &timeline);
             let (began, throttle) = (Instant::now(), Throttle::new(worker.clone(), state.records));
             let write = |writer: Writer<'_>| writer.base(base, &state.export, &state.layout);
             let throttle = Rc::new(throttle);

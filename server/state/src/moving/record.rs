@@ -65,8 +65,8 @@ impl StandbyRecord {
         let mut state = self.0.lock();
         *state = match *state {
             State::Unconfirmed => State::Due(Instant::now()),
-            State::Confirmed(_) => State::Confirmed(Some(Instant::now())),
-            state @ (State::Needless | State::Due(_)) => state,
+            State::Confirmed(None) => State::Confirmed(Some(Instant::now())),
+            state => state,
         };
     }
 
@@ -110,6 +110,7 @@ mod tests {
         record.demand();
         assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
         tokio::time::advance(StandbyRecord::TIMEOUT * 2).await;
+        record.demand();
         assert_eq!(record.unrecorded(), None, "the storage is only down");
         record.observe(false);
         assert_eq!(record.unrecorded(), Some(Unrecorded::Overdue));
