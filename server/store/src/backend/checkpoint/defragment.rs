@@ -35,17 +35,11 @@ pub(super) struct Defragmentation {
     phase: Phase,
     /// Only the verification was ordered, so the metrics do not count it.
     is_read_back: bool,
-    /// The files are new, so nothing in them can have an older key or format.
-    is_replaced: bool,
     started: Instant,
     /// The allocated size when it began, which the size at its end does not exceed.
     began_bytes: u64,
     /// Of all blocks, when the files were last shrunk in place.
     shrunk_at_bytes: u64,
-    /// The verification has met data under a rotated key.
-    has_older_key: bool,
-    /// The reads that had met damage when the verification began.
-    failures_before: u64,
 }
 
 /// How far it is.
@@ -57,8 +51,28 @@ enum Phase {
     Settle,
     /// The state moves.
     Move,
-    /// The state is read back. `None` before the first step.
-    Verify(Option<Pass>),
+    /// The state is read back.
+    Verify(Verification),
+}
+
+#[derive(Debug)]
+struct Verification {
+    /// `None` before the first step, and during one.
+    pass: Option<Pass>,
+    files: Files,
+    /// The reads that had met damage when it began.
+    failures_before: u64,
+}
+
+/// What a verification reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Files {
+    /// Nothing in them can have an older key or format.
+    New,
+    /// They have shrunk in place.
+    Kept,
+    /// The same, and the verification has met data under a rotated key.
+    KeptWithOlderKey,
 }
 
 impl Checkpointer {
@@ -77,8 +91,17 @@ impl Checkpointer {
         self.defragmentation = Some(self.new_defragmentation(waiters));
     }
 
-    /// Begins only the verification, of files that are new.
+    /// Whether [`Self::begin_read_back`] may be called now.
+    pub(super) fn admits_read_back(&self) -> bool {
+        self.defragmentation.iter().all(|it| it.is_read_back)
+    }
+
+    /// Begins only the verification, of files that are new, or joins the one under way.
     pub(super) fn begin_read_back(&mut self, waiters: Vec<Waiter>) {
+        assert!(self.admits_read_back());
+        if let Some(running) = &mut self.defragmentation {
+            return running.waiters.extend(waiters);
+        }
         self.defragmentation = Some(Defragmentation {
             is_read_back: true,
             ..self.new_defragmentation(waiters)
@@ -90,11 +113,8 @@ impl Checkpointer {
         Defragmentation {
             waiters,
             is_read_back: false,
-            is_replaced: false,
             started: Instant::now(),
             shrunk_at_bytes: u64::MAX,
-            has_older_key: false,
-            failures_before: 0,
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -125,15 +145,20 @@ impl Checkpointer {
     }
 
     fn verify_new_files(&mut self) {
-        let is_on_disk = self.is_on_disk();
-        match &mut self.defragmentation {
-            Some(running) if is_on_disk => {
-                running.failures_before = self.cold.as_ref().map_or(0, |it| it.failures_count());
-                (running.is_replaced, running.has_older_key) = (true, false);
-                running.phase = Phase::Verify(None);
-            }
+        match (self.verification_of(Files::New), &mut self.defragmentation) {
+            (Some(verification), Some(running)) => running.phase = verification,
             _ => self.succeed(),
         }
+    }
+
+    /// `None` if the state is not on a disk.
+    fn verification_of(&self, files: Files) -> Option<Phase> {
+        let cold = self.cold.as_ref().filter(|_| self.is_on_disk())?;
+        Some(Phase::Verify(Verification {
+            pass: None,
+            files,
+            failures_before: cold.failures_count(),
+        }))
     }
 
     fn succeed(&mut self) {
@@ -239,7 +264,7 @@ impl Checkpointer {
         let dead_bytes = bytes - collector.live_bytes();
         let is_sound = self.cold.iter().all(|it| it.damage().is_none());
         drop(collector);
-        let is_on_disk = self.is_on_disk();
+        let verification = self.verification_of(Files::Kept);
         match &mut self.defragmentation {
             // The collection had run out of room, and the holes have made some.
             Some(running) if has_work && bytes < running.shrunk_at_bytes => {
@@ -258,11 +283,10 @@ impl Checkpointer {
                 let needed_bytes = available_bytes + room_for(0);
                 self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
-            Some(running) if is_on_disk => {
-                running.failures_before = self.cold.as_ref().map_or(0, |it| it.failures_count());
-                running.phase = Phase::Verify(None);
-            }
-            _ => self.note_replaced(),
+            running => match running.as_mut().zip(verification) {
+                Some((running, verification)) => running.phase = verification,
+                None => self.note_replaced(),
+            },
         }
         Ok(())
     }
@@ -275,11 +299,9 @@ impl Checkpointer {
 
     /// Reads some of the state back, and ends the defragmentation once its result is known.
     pub(super) fn verify_step(&mut self) -> Result<(), Error> {
-        let phase = self.defragmentation.as_mut().map(|it| &mut it.phase);
-        let (Some(Phase::Verify(pass)), Some(cold)) = (phase, self.cold.clone()) else {
-            unreachable!("only a stored state is verified");
-        };
-        let mut pass = pass.take().map_or_else(|| self.begin_pass(&cold), Ok)?;
+        let cold = self.cold.clone().expect("only a stored state is verified");
+        let pass = self.verification().pass.take();
+        let mut pass = pass.map_or_else(|| self.begin_pass(&cold), Ok)?;
         let cipher = self.shared.config.cipher.clone();
         let older_key_uses = || cipher.as_ref().map(|it| it.older_key_uses());
         let uses_before = older_key_uses();
@@ -293,31 +315,42 @@ impl Checkpointer {
             self.end_defragmentation(&Err(error));
             return Ok(());
         }
-        let Some(running) = &mut self.defragmentation else {
-            unreachable!("a check ends no defragmentation");
-        };
-        running.has_older_key |= !running.is_replaced && older_key_uses() != uses_before;
-        let is_decided = running.has_older_key && cold.damage().is_none();
+        let verification = self.verification();
+        if verification.files == Files::Kept && older_key_uses() != uses_before {
+            verification.files = Files::KeptWithOlderKey;
+        }
+        let files = verification.files;
+        let is_decided = files == Files::KeptWithOlderKey && cold.damage().is_none();
         if pass.has_ended() {
-            if let Err(damage) = cold.note_verified(running.failures_before) {
+            if let Err(damage) = cold.note_verified(verification.failures_before) {
                 self.end_defragmentation(&Err(damage));
                 return Ok(());
             }
         } else if !is_decided {
-            running.phase = Phase::Verify(Some(pass));
+            verification.pass = Some(pass);
             return Ok(());
         }
-        if running.is_replaced {
-            self.succeed();
-        } else if running.has_older_key {
-            self.refuse_without_room("encrypt all data with the newest key");
-        } else if self.is_outdated() {
-            self.refuse_without_room("convert the state to the new format");
-        } else {
-            self.note_rewritten();
-            self.succeed();
+        match files {
+            Files::New => self.succeed(),
+            Files::KeptWithOlderKey => {
+                self.refuse_without_room("encrypt all data with the newest key");
+            }
+            Files::Kept if self.is_outdated() => {
+                self.refuse_without_room("convert the state to the new format");
+            }
+            Files::Kept => {
+                self.note_rewritten();
+                self.succeed();
+            }
         }
         Ok(())
+    }
+
+    fn verification(&mut self) -> &mut Verification {
+        match self.defragmentation.as_mut().map(|it| &mut it.phase) {
+            Some(Phase::Verify(verification)) => verification,
+            _ => unreachable!("only its own step ends a verification"),
+        }
     }
 
     /// Bounded in time too, because checkpoints wait meanwhile, and a long step counts as a hang.

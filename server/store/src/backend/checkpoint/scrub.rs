@@ -11,7 +11,6 @@
 //! whose content is known, is repaired here. A read that the system refused may
 //! succeed later, so the scrub goes on after one, and a clean pass clears the record.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,6 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
+use rustix::io::Errno;
 
 use super::checkpointer::Checkpointer;
 use super::inventory::Inventory;
@@ -264,9 +264,17 @@ impl Checkpointer {
     }
 }
 
-/// Whether a file could not be opened, for example for want of descriptors. That is no damage.
+/// Whether the process lacked descriptors, memory or rights. That says nothing about the disk.
 pub(super) fn may_be_postponed(error: &Error) -> bool {
-    matches!(error, Error::Io { source, .. } if source.kind() != ErrorKind::NotFound)
+    let wants = [
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOMEM,
+        Errno::ACCESS,
+        Errno::PERM,
+    ];
+    let is_want = |source| Errno::from_io_error(source).is_some_and(|it| wants.contains(&it));
+    matches!(error, Error::Io { source, .. } if is_want(source))
 }
 
 /// Longest wait for the first pass, and for a state that can be scrubbed.

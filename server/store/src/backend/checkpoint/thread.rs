@@ -361,7 +361,7 @@ impl Checkpointer {
         if !orders.defragments.is_empty() && !is_defragmenting {
             return Task::Defragment(std::mem::take(&mut orders.defragments));
         }
-        if !orders.read_backs.is_empty() && !is_defragmenting {
+        if !orders.read_backs.is_empty() && self.admits_read_back() {
             return Task::ReadBack(std::mem::take(&mut orders.read_backs));
         }
         let now = Instant::now();

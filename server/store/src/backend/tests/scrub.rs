@@ -223,6 +223,23 @@ fn rot_in_current_is_repaired() {
 }
 
 #[test]
+fn a_file_that_cannot_be_read_is_reported_until_it_can() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.try_open(scrubbing(&place)).unwrap();
+    commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
+    let [current, aside, link] =
+        ["CURRENT", "aside", "link"].map(|it| place.directory.path().join(it));
+    fs::copy(&current, &aside).unwrap();
+    // Every read of a link to itself fails.
+    std::os::unix::fs::symlink(&current, &link).unwrap();
+    fs::rename(&link, &current).unwrap();
+    until("the report", || backend.damage().is_some());
+    fs::rename(&aside, &current).unwrap();
+    until("its end", || backend.damage().is_none());
+}
+
+#[test]
 fn checkpoints_collection_and_moves_beside_it_are_no_damage() {
     for kind in ON_DISK {
         let place = Place::new(kind);
