@@ -187,7 +187,7 @@ groups:
         expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a write of the log took longer than the election timeout."
+          summary: "{{ $labels.instance }}: an access to the log took longer than the election timeout."
           runbook: docs/runbook.md#quoindiskstalls
 
       - alert: quoinBackendStalls

@@ -96,7 +96,7 @@ fn disk(member: &LinksResponse) -> Option<Finding> {
     Some(match sync >= member.election_timeout_micros {
         true => Finding {
             kind: "stalled-disk",
-            problem: format!("the disk of {name} stalls: a write to the log has taken {took}"),
+            problem: format!("the disk of {name} stalls: an access to the log has taken {took}"),
             next: "check the volume's I/O limits and the kernel's log".to_owned(),
         },
         false => Finding {
