@@ -96,7 +96,7 @@ pub(crate) async fn transfer<S: StateMachine>(
         let limit = timeout.min(core.config.election_timeout);
         let _ = TypeConfig::timeout(limit, ask_report(&link)).await;
     }
-    hand_over(core, target).await?;
+    hand_over(core, |id| target.is_none_or(|it| it == id)).await?;
     // Somebody else than the target may be elected when that does not stand.
     let is_wanted = |leader: u64| leader != own && target.is_none_or(|target| target == leader);
     let moved = leadership.wait_for(|now| now.leader.is_some_and(is_wanted));
@@ -107,10 +107,10 @@ pub(crate) async fn transfer<S: StateMachine>(
     }
 }
 
-/// Tells `target`, or the best voter, to take over. Returns before it does.
+/// Tells the best of the wanted voters to take over. Returns before it does.
 pub(crate) async fn hand_over<S: StateMachine>(
     core: &Core<S>,
-    target: Option<u64>,
+    is_wanted: impl Fn(u64) -> bool,
 ) -> Result<u64, TransferError> {
     let metrics = core.raft.metrics().borrow_watched().clone();
     let own = core.shared.member_id;
@@ -119,9 +119,8 @@ pub(crate) async fn hand_over<S: StateMachine>(
         |member| !core.handler.is_unfit(member) && core.link(member, Class::Control).is_connected();
     // openraft's heartbeats are answered after a sync, so a hung disk counts as silence here.
     let recent = core.config.election_timeout + core.quorum_delay() * 3;
-    let priority = |member| is_fit(member).then(|| core.priority(member).unwrap_or(0));
-    let target =
-        best_target(&metrics, target, own, recent, priority).ok_or(TransferError::NoTarget)?;
+    let priority = |id| (is_wanted(id) && is_fit(id)).then(|| core.priority(id).unwrap_or(0));
+    let target = best_target(&metrics, own, recent, priority).ok_or(TransferError::NoTarget)?;
     failpoint!("raft-transfer-before-told", |_text| Err(
         TransferError::NoTarget
     ));
@@ -415,7 +414,6 @@ fn is_in_sync(lag: u64, last: u64, voters_count: usize) -> bool {
 /// highest, and then with the longest log.
 fn best_target(
     metrics: &RaftMetrics<TypeConfig>,
-    wanted: Option<u64>,
     own: u64,
     recent: Duration,
     priority: impl Fn(u64) -> Option<u8>,
@@ -433,7 +431,6 @@ fn best_target(
         heard.is_some_and(|at| at.as_ref().is_some_and(|at| at.elapsed() < recent))
     };
     let candidates = voters.into_iter().filter(|id| *id != own && is_recent(id));
-    let candidates = candidates.filter(|id| wanted.is_none_or(|wanted| wanted == *id));
     // openraft waits for the rest of the log itself; a far laggard would
     // leave the cluster without a leader meanwhile.
     let least = metrics.last_log_index?.saturating_sub(CAUGHT_UP_ENTRIES);

@@ -47,7 +47,7 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
             }
         }
         if let Some((priority, id)) = best
-            && membership::hand_over(&core, Some(id)).await.is_ok()
+            && membership::hand_over(&core, |it| it == id).await.is_ok()
         {
             let candidate = candidates.entry(id).or_default();
             candidate.attempts.push(Instant::now());

@@ -105,22 +105,26 @@ async fn make_way<S: StateMachine>(
     obstacle: Obstacle,
     delay: Duration,
 ) -> Option<u64> {
-    let best = |would_do: &dyn Fn(Report) -> bool| {
-        let (stored, conditions) = (core.membership(), &core.shared.conditions);
-        let is_fit = |id: &u64| core.is_heard(*id) && conditions.report(*id).is_some_and(would_do);
-        let fit = stored.voter_ids().filter(is_fit);
-        fit.min_by_key(|id| core.rank(*id))
+    let report = |id| {
+        core.shared
+            .conditions
+            .report(id)
+            .filter(|_| core.is_heard(id))
     };
     match obstacle {
-        Obstacle::Log => membership::hand_over(core, None).await.ok(),
+        Obstacle::Log => membership::hand_over(core, |_| true).await.ok(),
         Obstacle::Apply => {
-            let target = best(&|it| it.is_ready && it.delay_max * ADVANTAGE_FACTOR <= delay)?;
-            membership::hand_over(core, Some(target)).await.ok()
+            // A voter that waits for a snapshot calls itself ready too, so all are offered.
+            let is_faster = |it: Report| it.is_ready && it.delay_max * ADVANTAGE_FACTOR <= delay;
+            let would_do = |id| report(id).is_some_and(is_faster);
+            membership::hand_over(core, would_do).await.ok()
         }
         Obstacle::Dial | Obstacle::Replication => {
             // A target that lacks entries does not take over. But a leader that hands over falls
             // silent, and the others elect one.
-            let target = best(&|it| it.has_other_quorum)?;
+            let would_do = |id: &u64| report(*id).is_some_and(|it| it.has_other_quorum);
+            let stored = core.membership();
+            let target = (stored.voter_ids().filter(would_do)).min_by_key(|id| core.rank(*id))?;
             let told = core.raft.trigger().transfer_leader(target).await;
             told.ok().map(|()| target)
         }

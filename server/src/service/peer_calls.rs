@@ -99,7 +99,8 @@ impl LeaderHandler for PeerCalls {
         let (rpc, background) = (self.stalls.of(Part::Rpc), self.backend.step_timer()());
         let requests = match self.backend.over_hot_limit() {
             true => rpc.max(background),
-            false => rpc,
+            // A client, or a follower that needs a snapshot, may wait for that read.
+            false => rpc.max(self.backend.reading_for()),
         };
         Delays {
             requests,

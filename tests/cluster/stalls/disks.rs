@@ -1,9 +1,9 @@
-//! The disk of a member's log stops answering.
+//! A member's disk stops answering.
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait::DEADLINE;
 
-use crate::{every_metric::arm, support::put};
+use crate::{digest::member_id, every_metric::arm, support::put};
 
 #[tokio::test]
 async fn a_disk_that_hangs_between_two_frames_is_noticed() {
@@ -15,4 +15,30 @@ async fn a_disk_that_hangs_between_two_frames_is_noticed() {
         "the disk of the log does not answer",
     );
     process.wait_output(text, DEADLINE).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_leader_whose_read_of_a_snapshot_hangs_hands_over_to_the_voter_that_is_current() {
+    let flags = [
+        "--snapshot-count=20",
+        "--snapshot-catchup-entries=5",
+        "--wal-kept-bytes=100000",
+    ];
+    let mut cluster = Cluster::start(Options::new(3).flags(flags)).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    // Among equals, the lower id is preferred as a successor.
+    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let is_lower = member_id(&cluster, one).await < member_id(&cluster, other).await;
+    let behind = if is_lower { one } else { other };
+    cluster.kill(behind).unwrap();
+    for _ in 0..200 {
+        put(&cluster, leader, "k", &"x".repeat(30_000)).await;
+    }
+    let leader = cluster.wait_leader().await.unwrap();
+    arm(&cluster, leader, "backend-blocks-before-read", "pause").await;
+    cluster.start_member(behind).unwrap();
+    let process = cluster.process(leader).unwrap();
+    let handed_over = process.wait_output("giving up leadership", DEADLINE);
+    handed_over.await.unwrap();
+    cluster.wait_member_ready(behind).await.unwrap();
 }

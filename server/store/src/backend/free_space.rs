@@ -25,6 +25,12 @@ impl Backend {
         }
     }
 
+    /// For how long the oldest read of the files has been under way.
+    #[doc(hidden)]
+    pub fn reading_for(&self) -> Duration {
+        self.shared().reads.longest()
+    }
+
     /// The bytes that count against the quota, from counters and without a lock.
     pub fn charged_bytes(&self) -> u64 {
         let hot_bytes = self.shared().unwritten_stored_bytes.load(Ordering::Relaxed);

@@ -213,6 +213,10 @@ pub const POINTS: &[Listed] = &[
         "backend-checkpoint-before-flush",
         "blocks and pages are handed to the engine",
     ),
+    point(
+        "backend-blocks-before-read",
+        "a whole block is read from the block file",
+    ),
     fallible(
         "backend-blocks-before-write",
         "a block is written to the block file",

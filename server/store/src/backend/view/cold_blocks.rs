@@ -63,7 +63,10 @@ impl ColdStore {
     pub(crate) fn block_uncached(&self, entry: &BlockEntry) -> Result<Block, Error> {
         let id = entry.id;
         if let Some(file) = self.file() {
-            let read = self.reads.time(|| file.block(id, Wait::Allowed));
+            let read = self.reads.time(|| {
+                quoin_failpoint::failpoint!("backend-blocks-before-read");
+                file.block(id, Wait::Allowed)
+            });
             return read.map_err(self.read_failed(id));
         }
         let bytes = self.blob(EngineTable::Block, id, entry.block_bytes)?;
