@@ -67,7 +67,7 @@ struct Verification {
 /// What a verification reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Files {
-    /// Nothing in them can have an older key or format.
+    /// Written since the order, so nothing in them has an older key or format.
     New,
     /// They have shrunk in place.
     Kept,
@@ -77,7 +77,7 @@ enum Files {
 
 impl Checkpointer {
     /// Begins one, for these waiters. They are refused if its checkpoint would stop the member.
-    pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
+    pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) -> Result<(), Error> {
         let needed_bytes = self.room_to_write(&self.shared.view.load());
         let available_bytes = self.make_room();
         if let Err(error) = available_bytes.and_then(|it| self.shared.check_space(it, needed_bytes))
@@ -85,10 +85,15 @@ impl Checkpointer {
             for waiter in waiters {
                 let _ = waiter.send(Err(error.clone()));
             }
-            return;
+            return Ok(());
         }
         self.show_defragmenting(true);
         self.defragmentation = Some(self.new_defragmentation(waiters));
+        // A move under way may have sealed blocks with a key that has been rotated since.
+        if self.shared.config.cipher.is_some() {
+            self.abandon_recycling()?;
+        }
+        Ok(())
     }
 
     /// Whether [`Self::begin_read_back`] may be called now.
@@ -126,9 +131,22 @@ impl Checkpointer {
         self.shared.unwritten_stored_bytes.load(Ordering::Acquire) as u64
     }
 
+    /// An installation does what the move was for, unless its transfer may predate a new key.
+    pub(super) fn note_installed(&mut self) {
+        self.note_replaced();
+        let is_sealed = self.shared.config.cipher.is_some();
+        if let Some(running) = &mut self.defragmentation
+            && is_sealed
+            && !running.is_read_back
+        {
+            running.phase = Phase::Settle;
+        }
+    }
+
     /// A move or an installation has replaced the files. They are left to the scrub, unless a
     /// caller waits or the old ones were damaged.
-    pub(super) fn note_replaced(&mut self) {
+    fn note_replaced(&mut self) {
+        self.scrub.note_replaced();
         self.note_rewritten();
         if self.defragmentation.is_some() {
             self.verify_new_files();

@@ -54,6 +54,8 @@ pub(super) struct Scrub {
 #[derive(Debug)]
 pub(super) struct Pass {
     next: Cursor,
+    /// The state directory that it reads.
+    generation: u64,
     /// Later records are left to the next pass, so that this one ends under any load.
     last: Revision,
     bytes: u64,
@@ -99,6 +101,11 @@ impl Scrub {
         }
     }
 
+    /// A pass that has begun on other files cannot vouch for the new ones, so it begins again.
+    pub(super) fn note_replaced(&mut self) {
+        (self.pass, self.reader) = (None, None);
+    }
+
     /// Ends the pass, if there is one; the next begins after `pause`.
     fn rest(&mut self, pause: Duration) {
         *self = Self {
@@ -120,7 +127,7 @@ impl Checkpointer {
         // A pass reopens sled, which stops the member if the disk still fails.
         let may_retry = self.shared.config.engine != EngineKind::Sled;
         let is_open = |error: Error| may_retry && error.may_pass();
-        let Some(cold) = cold.filter(|cold| cold.damage().is_none_or(is_open)) else {
+        let Some(cold) = cold.filter(|cold| cold.own_damage().is_none_or(is_open)) else {
             self.scrub.rest(interval.min(FIRST_PAUSE));
             return Ok(());
         };
@@ -155,7 +162,7 @@ impl Checkpointer {
                 let path = cold.path().display();
                 tracing::error!(%path, error = error_chain(&error), "scrub found damaged data");
                 // A disk that keeps refusing may hold the last copy, so it is spared.
-                let is_lasting = cold.damage().is_some() && error.may_pass();
+                let is_lasting = cold.own_damage().is_some() && error.may_pass();
                 let pause_max = if is_lasting { interval } else { FIRST_PAUSE };
                 self.scrub.rest(interval.min(pause_max));
                 // After a checksum error sled refuses every call until it is reopened.
@@ -170,6 +177,7 @@ impl Checkpointer {
         cold.engine()?.drop_caches()?;
         Ok(Pass {
             next: Cursor::Meta,
+            generation: cold.generation,
             last: self.shared.view.load().checkpointed,
             bytes: 0,
             began: Instant::now(),
@@ -184,6 +192,10 @@ impl Checkpointer {
         pass: &mut Pass,
         bytes_max: u64,
     ) -> Result<u64, Error> {
+        assert_eq!(
+            pass.generation, cold.generation,
+            "a pass ends with its files"
+        );
         let reader = match self.scrub.reader.take() {
             Some(reader) => reader,
             None => cold.uncached()?,

@@ -300,7 +300,7 @@ impl Checkpointer {
                     }
                 }
                 Task::Defragment(waiters) => {
-                    self.begin_defragmentation(waiters);
+                    self.begin_defragmentation(waiters).map_err(explained)?;
                     continue;
                 }
                 Task::ReadBack(waiters) => self.begin_read_back(waiters),
@@ -308,8 +308,7 @@ impl Checkpointer {
                     let result = self.install(*staged).map_err(explained);
                     let _ = waiter.send(result.clone());
                     result?;
-                    // A state that has just been written has nothing to give back.
-                    self.note_replaced();
+                    self.note_installed();
                 }
                 Task::Recycle => {
                     let step = self.recycle_step().await;

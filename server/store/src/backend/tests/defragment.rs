@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use quoin_base::revision::Revision;
+use quoin_raft::Cipher as _;
 
 use super::hooked::{Call, HookedOpener, hooked};
 use super::space::{RECORDS_PER_ENTRY, check_kept, commit, discard_most, eager};
 use super::{Place, wait};
 use crate::backend::{Backend, EngineKind, Error};
+use crate::encryption::{Keyring, create_key_file, rotate_key_file};
 
 /// Three steps' worth of blocks, all of which live.
 fn filled(place: &Place) -> Backend {
@@ -248,6 +250,55 @@ fn what_dies_during_a_move_is_given_back_though_nothing_more_is_written() {
             assert!(Instant::now() < deadline, "{kind:?} {:?}", backend.sizes());
             std::thread::sleep(Duration::from_millis(5));
         }
+    }
+}
+
+#[test]
+fn nothing_stays_under_a_key_that_was_rotated_during_an_earlier_move_or_transfer() {
+    for is_installed in [false, true] {
+        let (place, opener) = hooked(EngineKind::Redb);
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        let keyring = Arc::new(Keyring::new(&create_key_file(&path).unwrap()));
+        let mut config = eager(&place);
+        config.cipher = Some(keyring.clone());
+        let backend = place.try_open(config).unwrap();
+        (1..=ENTRIES).for_each(|index| commit(&backend, index));
+        wait(backend.checkpoint()).unwrap();
+        let mut snapshot = backend.snapshot();
+        let mut staging = backend.stage().unwrap();
+        while let Some(chunk) = snapshot.next_chunk().unwrap() {
+            staging.write(&chunk).unwrap();
+        }
+        drop(snapshot);
+        let gate = Arc::new(Gate::default());
+        gate.hold_writes(&opener);
+        let opened = Opened(Arc::clone(&gate));
+        let dead = 2..ENTRIES as i64 * RECORDS_PER_ENTRY * 3 / 4;
+        backend.discard(&Vec::from_iter(dead.map(|main| Revision::new(main, 0))));
+        gate.reached();
+        gate.let_one_through();
+        gate.reached();
+
+        let file = rotate_key_file(&path).unwrap();
+        assert!(keyring.rotate(folder.path(), &file).unwrap());
+        let defragmented = backend.defragment();
+        let install = is_installed.then(|| {
+            gate.let_one_through();
+            gate.reached();
+            let installing = backend.clone();
+            let install = std::thread::spawn(move || installing.install(staging));
+            ordered(&backend, |orders| orders.is_installing());
+            install
+        });
+        drop(opened);
+        if let Some(install) = install {
+            install.join().unwrap().unwrap();
+        }
+        wait(defragmented).unwrap();
+        let uses_before = keyring.older_key_uses();
+        wait(backend.read_back()).unwrap();
+        assert_eq!(keyring.older_key_uses(), uses_before, "{is_installed}");
     }
 }
 

@@ -319,3 +319,46 @@ fn a_report_of_damage_outlasts_new_files_until_they_are_read_back() {
     assert!(cold().generation > 1, "the state has not moved by itself");
     assert!(backend.scrub_counters().bytes.load(Ordering::Relaxed) > 0);
 }
+
+#[test]
+fn a_pass_that_began_on_other_files_does_not_vouch_for_the_new_ones() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.open();
+    (1..=7).for_each(|index| commit(&backend, index));
+    backend.close().unwrap();
+    drop(backend);
+    let mut config = scrubbing(&place);
+    config.scrub_interval = Duration::from_millis(500);
+    config.scrub_bytes_per_second = 1 << 20;
+    let backend = place.try_open(config).unwrap();
+    let refuse_a_read = || {
+        let cold = backend.shared().view.load().directory.cold.clone().unwrap();
+        cold.unreadable(Error::engine("redb", "read")(io::Error::from_raw_os_error(
+            5,
+        )));
+    };
+    refuse_a_read();
+    let read_bytes = &backend.scrub_counters().bytes;
+    until("a step", || read_bytes.load(Ordering::Relaxed) > 0);
+    wait(backend.defragment()).unwrap();
+    assert!(rot(place.directory.path(), &value(100)[..16]) > 0);
+    refuse_a_read();
+    until("the rot", || {
+        backend.damage().expect("a report").is_damage()
+    });
+}
+
+#[test]
+fn the_scrub_ends_a_report_that_is_only_inherited() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.try_open(scrubbing(&place)).unwrap();
+    commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
+    let cold = || backend.shared().view.load().directory.cold.clone().unwrap();
+    let old = cold();
+    wait(backend.defragment()).unwrap();
+    old.corrupt(crate::backend::engine::EngineTable::Block, 1, "rot");
+    // As a read-back leaves it that could not open a file.
+    cold().inherit_damage(&old);
+    until("the end of the report", || backend.damage().is_none());
+}

@@ -41,6 +41,8 @@ pub(crate) struct ColdStore {
     is_obsolete: AtomicBool,
     /// The first thing that could not be read: the files are not to be trusted since.
     damage: Mutex<Option<Error>>,
+    /// The damage of the files that these have replaced, until these have been read back.
+    inherited_damage: Mutex<Option<Error>>,
     /// The reads that have met damage. It changes under the lock of `damage`.
     failures_count: AtomicU64,
 }
@@ -66,6 +68,7 @@ impl ColdStore {
             generation,
             is_obsolete: AtomicBool::new(false),
             damage: Mutex::default(),
+            inherited_damage: Mutex::default(),
             failures_count: AtomicU64::new(0),
         }
     }
@@ -128,8 +131,14 @@ impl ColdStore {
         self.opener.disk_bytes(&self.path)
     }
 
-    /// The first damage that a read has met, or else the first read that the system refused.
+    /// Why these files are not to be trusted.
     pub(crate) fn damage(&self) -> Option<Error> {
+        let inherited = self.inherited_damage.lock().clone();
+        self.own_damage().or(inherited)
+    }
+
+    /// The first damage that a read has met, or else the first read that the system refused.
+    pub(crate) fn own_damage(&self) -> Option<Error> {
         self.damage.lock().clone()
     }
 
@@ -138,14 +147,14 @@ impl ColdStore {
     pub(crate) fn note_verified(&self, failures_before: u64) -> Result<(), Error> {
         let mut damage = self.damage.lock();
         damage.take_if(|_| self.failures_count() == failures_before);
+        self.inherited_damage.lock().take();
         damage.clone().map_or(Ok(()), Err)
     }
 
     /// New files on the same disk are under suspicion until they have been read back.
     pub(crate) fn inherit_damage(&self, replaced: &Self) {
-        if let Some(damage) = replaced.damage().filter(|_| !self.opener.is_volatile()) {
-            self.unreadable(damage);
-        }
+        let damage = replaced.damage().filter(|_| !self.opener.is_volatile());
+        *self.inherited_damage.lock() = damage;
     }
 
     pub(crate) fn failures_count(&self) -> u64 {
