@@ -56,6 +56,27 @@ async fn the_alarm_alone_puts_a_member_in_quarantine_for_good() {
 }
 
 #[tokio::test]
+async fn the_last_voter_that_is_not_quarantined_cannot_be_removed() {
+    let (mut cluster, wrong, id) = with_left_alarm(&[]).await;
+    cluster.start_member(wrong).unwrap();
+    wait_quarantined(&cluster, wrong).await;
+    let sound = cluster.wait_leader().await.unwrap();
+    cluster
+        .remove_member(sound, 3 - sound - wrong)
+        .await
+        .unwrap();
+    let (url, sound_id) = (cluster.url(sound), member_id(&cluster, sound).await);
+    let remove = |id: u64| {
+        let line = format!("--endpoints={url} member remove {id:x}");
+        finish(&mut command(&line), "")
+    };
+    let (status, _, errors) = remove(sound_id);
+    assert!(status == 1 && errors.contains("member repair"), "{errors}");
+    assert_eq!(remove(id).0, 0);
+    assert_eq!(get(&cluster, sound, "mark").await.as_deref(), Some(MARK));
+}
+
+#[tokio::test]
 async fn a_member_with_unreadable_data_and_only_its_alarm_is_repaired() {
     let (mut cluster, damaged, id) = with_left_alarm(&[]).await;
     flip_stored_bit(&cluster, damaged, false);

@@ -488,7 +488,9 @@ pub(crate) fn reconfiguration(error: ReconfigurationError) -> Status {
         ReconfigurationError::NotLearner => member_not_learner(),
         ReconfigurationError::LearnerNotReady => learner_not_ready(),
         ReconfigurationError::IdInUse => member_exists(),
-        ReconfigurationError::Elsewhere => Status::failed_precondition(format!("quoin: {error}")),
+        ReconfigurationError::Elsewhere | ReconfigurationError::LastSound => {
+            Status::failed_precondition(format!("quoin: {error}"))
+        }
     }
 }
 

@@ -174,8 +174,20 @@ impl Reconfigurer {
             Reconfiguration::Promote(id) if self.alarms.quarantined_since(*id).is_some() => {
                 Err(ReconfigurationError::LearnerNotReady)
             }
+            Reconfiguration::Remove(id)
+                if self.rules.is_strict && self.is_last_sound(*id, view) =>
+            {
+                Err(ReconfigurationError::LastSound)
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Whether `id` is the only voter that answers and is not quarantined.
+    fn is_last_sound(&self, id: u64, view: &View) -> bool {
+        let answering = view.voting.intersection(&view.active);
+        let sound = answering.filter(|it| self.alarms.quarantined_since(**it).is_none());
+        sound.eq([&id])
     }
 
     fn view(&self) -> View {

@@ -125,6 +125,13 @@ pub enum ReconfigurationError {
          --initial-advertise-peer-urls"
     )]
     Elsewhere = 9,
+    /// A quarantined member is repaired from a sound one. An older follower passes this number on
+    /// as an unknown error.
+    #[error(
+        "all other voters that answer are quarantined, so none could serve; run `quoinctl member \
+         repair` for one of them first"
+    )]
+    LastSound = 10,
 }
 
 impl ReconfigurationError {
@@ -140,6 +147,7 @@ impl ReconfigurationError {
             Self::LearnerNotReady,
             Self::IdInUse,
             Self::Elsewhere,
+            Self::LastSound,
         ];
         all.into_iter().find(|error| *error as u8 == number)
     }

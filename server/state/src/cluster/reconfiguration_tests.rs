@@ -182,14 +182,14 @@ fn a_change_that_shows_already_is_done() {
 
 #[test]
 fn numbers_name_their_errors() {
-    let known = (1..=9).filter_map(ReconfigurationError::from_number);
+    let known = (1..=10).filter_map(ReconfigurationError::from_number);
     assert!(
         known
             .enumerate()
             .all(|(place, error)| error as usize == place + 1)
     );
     assert_eq!(ReconfigurationError::from_number(0), None);
-    assert_eq!(ReconfigurationError::from_number(10), None);
+    assert_eq!(ReconfigurationError::from_number(11), None);
 }
 
 #[test]
