@@ -167,6 +167,14 @@ groups:
           summary: "{{ $labels.instance }} has a wrong state and serves nothing. Run `quoinctl member repair`."
           runbook: docs/runbook.md#quoinmemberquarantined
 
+      - alert: quoinAlarmRefusesWrites
+        expr: quoin_alarm_refuses_writes == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes because of an alarm. Run `quoinctl status`."
+          runbook: docs/runbook.md#quoinalarmrefuseswrites
+
       - alert: quoinBackendDamaged
         expr: quoin_backend_damaged == 1 unless quoin_state_digest_quarantined == 1
         for: 1m
@@ -187,7 +195,7 @@ groups:
         expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: an access to the log took longer than the election timeout."
+          summary: "{{ $labels.instance }}: a write of the log took longer than the election timeout."
           runbook: docs/runbook.md#quoindiskstalls
 
       - alert: quoinBackendStalls

@@ -112,6 +112,11 @@ fn state_gauges(member: &Arc<Scraped>) {
         |it| (it.backend.damage().is_some() || it.quarantine.remembers_damage()).into(),
     );
     add(
+        "quoin_alarm_refuses_writes",
+        "1 while the alarm NOSPACE or CORRUPT makes the whole cluster refuse writes.",
+        |it| (it.alarms.no_space() || it.alarms.corrupt()).into(),
+    );
+    add(
         "quoin_clock_offset_seconds",
         "How far this member's clock is ahead of its peers'; 0 while most agree with it.",
         |it| it.clock.offset() as f64 / 1000.0,

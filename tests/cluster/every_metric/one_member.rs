@@ -172,6 +172,7 @@ async fn alarms_and_health(member: Target<'_>, cluster: &Cluster, caller: &Calle
         let request = json!({"action": action, "memberID": 42, "alarm": "NOSPACE"});
         caller.ok("Maintenance.Alarm", request).await;
         member.is(alarm, raised).await;
+        member.is("quoin_alarm_refuses_writes", raised).await;
         let probed = http::send_to(cluster.member(0).unwrap(), "GET", "/health", "");
         probed.await.unwrap();
     }
