@@ -181,8 +181,7 @@ impl Mover {
         match timeout(STATUS_TIMEOUT, Question::default().ask(&self.local)).await {
             Ok(Ok(answer)) => answer.status,
             _ => MoveStatusResponse {
-                problem: "no leader of this release answers, so the phase may have changed"
-                    .to_owned(),
+                problem: status::LEADERLESS.to_owned(),
                 next: "start this cluster's members, and do not lift a fence by hand meanwhile"
                     .to_owned(),
                 ..self.local_status()

@@ -23,6 +23,9 @@ const TIE: &str = "this cluster refuses writes under a CORRUPT alarm; run `quoin
 const BEHIND: &str = "the reverse replication has not caught up since this cluster's start";
 /// A standby matches this in its source's activity and problem, so the text cannot change.
 pub(crate) const RECORDING: &str = "recording the standby in the archive";
+/// The same holds for this problem.
+pub(crate) const LEADERLESS: &str =
+    "no leader of this release answers, so the phase may have changed";
 const UNRECORDED: &str = "has not succeeded, so an unattended restore could take writes beside \
     that standby; repair the archive's storage, or wait for its first base";
 

@@ -101,14 +101,12 @@ async fn a_timeline_that_has_lost_objects_gets_the_record_before_it_gets_them() 
     is_there(&head).await;
     assert!(record.is_file() && paired.is_file());
 
-    // An idle cluster's storage returns to the time before the standby, with the same head.
+    // An idle cluster's storage returns to a time without the record, with the same head.
     site.wait_archived().await;
-    for path in [&record, &paired] {
-        fs::remove_file(path).unwrap();
+    for lost in [&[&paired, &record][..], &[&record]] {
+        lost.iter().for_each(|path| fs::remove_file(path).unwrap());
+        // The first write may join a round that has already looked.
+        site.write(&["put a 1", "put b 2"]).await;
+        assert!(record.is_file() && paired.is_file());
     }
-    // The first write may join a round that has already looked.
-    for line in ["put a 1", "put b 2"] {
-        site.write(&[line]).await;
-    }
-    assert!(record.is_file() && paired.is_file());
 }

@@ -60,24 +60,22 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
 /// Checked in each round, because a storage can return to a time that differs in nothing else.
 /// Blocks.
 pub(super) fn is_in_place(worker: &Worker, timeline: &Timeline) -> Result<bool, Error> {
-    Ok(!worker.member.moving.mark().has_had_standby() || timeline.has_had_standby()?)
+    let moving = &worker.member.moving;
+    match moving.standby_record().is_confirmed() {
+        true => timeline.has_standby(),
+        false => Ok(!moving.mark().has_had_standby() || timeline.has_had_standby()?),
+    }
 }
 
 /// Follows each survey, which may have found a new, emptied or older timeline. The record so
 /// precedes the uploads that make it restorable. A failure must not stop those; it stays reported.
 pub(super) async fn precede_uploads(worker: &Worker, timeline: &Timeline) {
-    if !worker.member.moving.mark().has_had_standby() {
+    let moving = &worker.member.moving;
+    if !moving.mark().has_had_standby() && !moving.standby_record().is_confirmed() {
         return;
     }
     let timeline = timeline.clone();
-    let look = move |worker: Worker| {
-        let record = worker.member.moving.standby_record();
-        match timeline.has_had_standby()? {
-            true => record.observe(timeline.has_standby()?),
-            false => write(&timeline, record)?,
-        }
-        Ok(())
-    };
+    let look = move |worker: Worker| Ok(mend(&timeline, worker.member.moving.standby_record())?);
     if let Err(error) = worker.run(look).await {
         log_failure(worker, &error);
     }
@@ -91,13 +89,18 @@ fn log_failure(worker: &Worker, error: &super::error::Error) {
     );
 }
 
-/// For a timeline that lacks the record. Blocks.
-fn write(timeline: &Timeline, record: &StandbyRecord) -> Result<(), Error> {
-    record.observe(false);
-    record.demand();
-    timeline.write_standby()?;
-    record.observe(true);
-    tracing::info!("this cluster has or had a standby, so a restore will wait for an operator");
+/// Writes the record if it is due, or if the timeline has never had it. Blocks.
+fn mend(timeline: &Timeline, record: &StandbyRecord) -> Result<(), Error> {
+    let (is_recorded, is_paired) = (timeline.has_standby()?, timeline.has_had_standby()?);
+    record.observe(is_recorded && is_paired);
+    if !is_paired {
+        record.demand();
+    }
+    if record.is_due() {
+        timeline.write_standby()?;
+        record.observe(true);
+        tracing::info!("this cluster has or had a standby, so a restore will wait for an operator");
+    }
     Ok(())
 }
 
@@ -130,13 +133,11 @@ impl Hearing {
         record: &StandbyRecord,
         now: Instant,
     ) -> Result<(), Error> {
-        let (is_recorded, is_paired) = (timeline.has_standby()?, timeline.has_had_standby()?);
-        record.observe(is_recorded && is_paired);
-        if !is_paired || self.is_write_due && !is_recorded {
-            write(timeline, record)?;
-        } else if is_recorded && now.duration_since(self.heard_at) > SILENCE_MAX {
-            // First, because a deletion that fails may have taken effect.
-            record.observe(false);
+        if self.is_write_due {
+            record.demand();
+        }
+        mend(timeline, record)?;
+        if now.duration_since(self.heard_at) > SILENCE_MAX && record.expire() {
             timeline.delete_standby()?;
             tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
         }
@@ -158,7 +159,7 @@ mod tests {
         let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
         let began = Instant::now();
         let (mut hearing, record) = (Hearing::new(began), StandbyRecord::default());
-        let _recorder = record.recorder();
+        let _recorder = record.recorder(true);
         for (minute, event, is_recorded) in [
             (0, "", true),
             (50, "announcement", true),
@@ -167,8 +168,8 @@ mod tests {
             (161, "", false),
             (162, "election", false),
             (163, "announcement", true),
-            (164, "deletion", false),
-            (165, "announcement", true),
+            (164, "deletion", true),
+            (224, "", false),
         ] {
             let now = began + Duration::from_secs(60 * minute);
             match event {

@@ -37,7 +37,8 @@ async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) -> Tas
         owner_turn: Arc::default(),
         deposed: CancellationToken::new(),
     };
-    let _recorder = member.moving.standby_record().recorder();
+    let has_had_standby = member.moving.mark().has_had_standby();
+    let _recorder = member.moving.standby_record().recorder(has_had_standby);
     let _stops_threads = worker.deposed.drop_guard_ref();
     tokio::select! {
         biased;

@@ -23,7 +23,8 @@ use crate::inbound::{Following, Polls};
 use crate::outbound::{FENCE_UNCONFIRMED, Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
-use crate::{member::TICK, member::step, notes::Note, rival, status::RECORDING};
+use crate::status::{LEADERLESS, RECORDING};
+use crate::{member::TICK, member::step, notes::Note, rival};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -161,7 +162,10 @@ impl Verb {
         if !status.problem.is_empty() {
             let is_forgotten = has_third && status.source_kind() == SourceKind::Quoin
                 || status.problem.contains(FENCE_UNCONFIRMED);
-            let kind = match is_forgotten || status.problem.contains(RECORDING) {
+            // Only the source's leader knows whether its archive records this standby.
+            let may_be_unrecorded =
+                status.problem.contains(RECORDING) || status.problem == LEADERLESS;
+            let kind = match is_forgotten || may_be_unrecorded {
                 true => Kind::Obstacle,
                 false => Kind::Warning,
             };
@@ -368,7 +372,7 @@ async fn catch_up(
 
 /// The source's status, once it has recorded this standby in its archive or failed to.
 async fn primary_status(following: &Following) -> Result<MoveStatusResponse> {
-    // A new leader there confirms the record only once it has heard a standby.
+    // The leader there looks at its archive when it hears a standby.
     following.session.announce(&following.source).await?;
     let settled = async {
         loop {

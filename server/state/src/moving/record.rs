@@ -17,8 +17,10 @@ enum State {
     /// This member does not lead, or has no archive.
     #[default]
     Needless,
-    /// The record may be missing, but no standby has called.
-    Unconfirmed,
+    /// The cluster has had a standby, and this leader has not looked yet.
+    Unseen(Instant),
+    /// The record is missing or was never needed, and no standby has called.
+    Absent,
     Due(Instant),
     /// It was there at the last look. With a time, a standby has called since.
     Confirmed(Option<Instant>),
@@ -42,16 +44,21 @@ impl StandbyRecord {
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Begins a term in which this member keeps the record.
-    pub fn recorder(&self) -> Recorder<'_> {
-        *self.0.lock() = State::Unconfirmed;
+    pub fn recorder(&self, has_had_standby: bool) -> Recorder<'_> {
+        *self.0.lock() = match has_had_standby {
+            true => State::Unseen(Instant::now()),
+            false => State::Absent,
+        };
         Recorder(self)
     }
 
     /// `None` if nothing is known to be missing.
     pub fn unrecorded(&self) -> Option<Unrecorded> {
         match *self.0.lock() {
-            State::Due(since) if since.elapsed() > Self::TIMEOUT => Some(Unrecorded::Overdue),
-            State::Due(_) => Some(Unrecorded::Pending),
+            State::Unseen(since) | State::Due(since) => match since.elapsed() > Self::TIMEOUT {
+                true => Some(Unrecorded::Overdue),
+                false => Some(Unrecorded::Pending),
+            },
             // A storage that is down has not lost the record, and must not prevent a switchover.
             State::Confirmed(Some(since)) if since.elapsed() <= Self::TIMEOUT => {
                 Some(Unrecorded::Pending)
@@ -60,25 +67,48 @@ impl StandbyRecord {
         }
     }
 
+    /// Whether the record has to be written.
+    pub fn is_due(&self) -> bool {
+        matches!(*self.0.lock(), State::Due(_))
+    }
+
+    /// Whether the record was there at the last look.
+    pub fn is_confirmed(&self) -> bool {
+        matches!(*self.0.lock(), State::Confirmed(_))
+    }
+
     /// Notes that the record is needed, and that the leader is about to look for it.
     pub fn demand(&self) {
         let mut state = self.0.lock();
         *state = match *state {
-            State::Unconfirmed => State::Due(Instant::now()),
+            State::Unseen(since) => State::Due(since),
+            State::Absent => State::Due(Instant::now()),
             State::Confirmed(None) => State::Confirmed(Some(Instant::now())),
             state => state,
         };
     }
 
-    /// Notes what the archive holds. A demand lasts until the record is there.
+    /// Notes what the archive holds. A demand lasts until the record is there, and a record that
+    /// has vanished is due again.
     pub fn observe(&self, is_recorded: bool) {
         let mut state = self.0.lock();
         *state = match (*state, is_recorded) {
             (State::Needless, _) => State::Needless,
             (_, true) => State::Confirmed(None),
             (State::Due(since) | State::Confirmed(Some(since)), false) => State::Due(since),
-            (_, false) => State::Unconfirmed,
+            (State::Confirmed(None), false) => State::Due(Instant::now()),
+            (State::Unseen(_) | State::Absent, false) => State::Absent,
         };
+    }
+
+    /// Notes that the leader is about to delete the record. False if a standby has just called.
+    pub fn expire(&self) -> bool {
+        let mut state = self.0.lock();
+        let is_unasked = matches!(*state, State::Confirmed(None));
+        if is_unasked {
+            *state = State::Absent;
+        }
+        is_unasked
     }
 }
 
@@ -97,7 +127,7 @@ mod tests {
         let record = StandbyRecord::default();
         record.demand();
         assert_eq!(record.unrecorded(), None, "without an archive");
-        let recorder = record.recorder();
+        let recorder = record.recorder(false);
         assert_eq!(record.unrecorded(), None, "without a standby");
         record.demand();
         assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
@@ -118,5 +148,16 @@ mod tests {
         record.observe(false);
         record.demand();
         assert_eq!(record.unrecorded(), None, "after the term");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_vouches_for_nothing_until_it_has_looked() {
+        let record = StandbyRecord::default();
+        let _recorder = record.recorder(true);
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Pending));
+        tokio::time::advance(StandbyRecord::TIMEOUT * 2).await;
+        assert_eq!(record.unrecorded(), Some(Unrecorded::Overdue));
+        record.observe(false);
+        assert_eq!(record.unrecorded(), None, "it has expired");
     }
 }
