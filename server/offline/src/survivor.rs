@@ -292,7 +292,7 @@ fn open_log(
             Ok(Some(log))
         }
         Err(error) if error.is_locked() => Err(OfflineError::Running {
-            path: data.to_owned(),
+            path: if wal.starts_with(data) { data } else { wal }.to_owned(),
         }),
         Err(error) => {
             damage.push(error.to_string());
