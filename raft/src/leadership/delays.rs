@@ -42,7 +42,8 @@ impl Meter {
         let (lag, server) = (self.awaited.1.elapsed(), core.handler.delays());
         let present = lag.max(server.requests);
         self.recent.truncate(RECENT_LOOKS - 1);
-        self.recent.push_front(present.max(server.background));
+        let background = server.background.max(core.log_store.reading_for());
+        self.recent.push_front(present.max(background));
         *core.shared.conditions.own.lock() = OwnDelays {
             present,
             recent_max: self.recent.iter().copied().max().unwrap_or_default(),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::delays::Meter;
 use crate::core::{Core, membership};
-use crate::protocol::{quorum::is_quorum, report::Report, types::shown};
+use crate::protocol::{quorum::is_quorum, types::shown};
 use crate::state_machine::StateMachine;
 
 const LOOKS_PER_TIMEOUT: u32 = 4;
@@ -32,6 +32,8 @@ enum Obstacle {
     Dial,
     #[error("the disk of its log does not answer")]
     Log,
+    #[error("a read of its log does not end; check that disk")]
+    Read,
     #[error(
         "a quorum answers heartbeats, but does not store log entries; check the MTU and the disks \
          with `quoinctl endpoint links --cluster`"
@@ -92,7 +94,8 @@ fn obstacles<S: StateMachine>(
     let is_unread = core.log_store.reading_for() >= hung.max(core.quorum_sync_time() * 2);
     let found = [
         (unreached >= hung).then_some(Obstacle::Dial),
-        ((is_slower && is_spared || is_unread) && core.is_leader()).then_some(Obstacle::Log),
+        (is_slower && is_spared && core.is_leader()).then_some(Obstacle::Log),
+        (is_unread && core.is_leader()).then_some(Obstacle::Read),
         is_stalled.then_some(Obstacle::Replication),
         (delay >= hung).then_some(Obstacle::Apply),
     ];
@@ -111,12 +114,22 @@ async fn make_way<S: StateMachine>(
             .report(id)
             .filter(|_| core.is_heard(id))
     };
+    // A voter that waits for this member's disk calls itself ready too, but could not take over.
+    let is_current = |id| {
+        let metrics = core.raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = (metrics.replication.as_ref()).and_then(|it| *it.get(&id)?);
+        matched >= metrics.local_committed
+    };
+    // A former leader remembers its delay, so disks that are all slow move the leader only once.
+    let is_faster = |id, delay| {
+        report(id).is_some_and(|it| it.is_ready && it.delay_max * ADVANTAGE_FACTOR <= delay)
+    };
     match obstacle {
-        Obstacle::Log => membership::hand_over(core, |_| true).await.ok(),
-        Obstacle::Apply => {
-            // A voter that waits for a snapshot calls itself ready too, so all are offered.
-            let is_faster = |it: Report| it.is_ready && it.delay_max * ADVANTAGE_FACTOR <= delay;
-            let would_do = |id| report(id).is_some_and(is_faster);
+        Obstacle::Log => membership::hand_over(core, is_current).await.ok(),
+        Obstacle::Read | Obstacle::Apply => {
+            let delay = delay.max(core.log_store.reading_for());
+            let would_do = |id| is_current(id) && is_faster(id, delay);
             membership::hand_over(core, would_do).await.ok()
         }
         Obstacle::Dial | Obstacle::Replication => {
