@@ -358,3 +358,28 @@ async fn a_running_member_replaces_a_keyring_from_before_a_rotation() {
     cluster.start_all().unwrap();
     assert_eq!(get(&cluster, 0, "k").await.unwrap(), "v");
 }
+
+#[tokio::test]
+async fn no_defragmentation_overtakes_a_rotation() {
+    let mut cluster = Cluster::start(Options::new(1).encrypted()).await.unwrap();
+    let file = cluster.key_file().unwrap().display().to_string();
+    put(&cluster, 0, "k", "v").await;
+    for count in 1..=2 {
+        ctl(&format!("encryption rotate {file}"));
+        ctl(&format!("--endpoints={} defrag", cluster.url(0)));
+        let status = ctl(&format!("--endpoints={} encryption status", cluster.url(0)));
+        let newest = quoin_offline::KeyFile::read(Path::new(&file)).unwrap();
+        assert!(status.contains(&newest.id()), "{count}: {status}");
+    }
+    cluster.terminate(0).await.unwrap();
+    ctl(&format!("encryption rotate {file}"));
+    let data = cluster.member(0).unwrap().data.display();
+    let offline = format!("defrag --data-dir={data} --encryption-key-file={file}");
+    let (status, _, errors) = finish(&mut command(&offline), "");
+    assert!(status == 1 && errors.contains("start it once"), "{errors}");
+    cluster.start_member(0).unwrap();
+    cluster.wait_ready().await.unwrap();
+    ctl(&format!("--endpoints={} defrag", cluster.url(0)));
+    cluster.terminate(0).await.unwrap();
+    ctl(&offline);
+}

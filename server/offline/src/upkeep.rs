@@ -6,6 +6,7 @@ use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 use quoin_raft::storage::{Anchor, check_anchors};
 use quoin_store::{
     backend::{self, Backend, disk_bytes},
+    encryption::Keyring,
     mvcc::{HashKv, Store},
 };
 
@@ -37,7 +38,7 @@ pub fn etcd_file_hash(
 /// on disk before and after. A crash meanwhile is as harmless as in a running member. Blocks.
 ///
 /// # Errors
-/// The directory is no member's, in use, damaged, or another user's.
+/// The directory is no member's, in use, damaged, another user's, or behind its key file.
 pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError> {
     let data = &source.data_directory;
     let _anchors = [data, &data.join("member/backend")].map(|it| Anchor::new(it));
@@ -58,6 +59,7 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
             directory.display()
         )));
     }
+    check_key(&survivor, source.key.as_ref())?;
     let before_bytes = disk_bytes(directory);
     // Without a state, only a log from its first entry on is whole, and the open says so.
     if backend::engine_in(directory)?.is_some() || purged_index(&survivor) > 0 {
@@ -73,6 +75,21 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
     }
     check_anchors(directory).map_err(OfflineError::io("defragment", directory))?;
     Ok((before_bytes, disk_bytes(directory)))
+}
+
+/// Only the member may rotate, because this key file could be a copy that it never gets.
+fn check_key(survivor: &Survivor, file: Option<&KeyFile>) -> Result<(), OfflineError> {
+    let keyring = Keyring::open(&survivor.member_directory, file)?;
+    match keyring.zip(file) {
+        Some((keyring, file)) if keyring.key_id() != file.id() => {
+            Err(OfflineError::Flags(format!(
+                "the member has not taken up the key {} yet, so its data would stay under an old \
+                 key; start it once with this key file, or give the file from before the rotation",
+                file.id()
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn open(survivor: &Survivor, owner: backend::Identity) -> Result<Backend, OfflineError> {

@@ -151,7 +151,7 @@ impl Encryption {
     pub(super) async fn follow_key_file(self) {
         let (mut last_failure, mut was_lost) = (String::new(), false);
         loop {
-            let own = self.clone();
+            let (own, began) = (self.clone(), tokio::time::Instant::now());
             let look = move || {
                 let file = own.rotate().map_err(|error| match &error {
                     encryption::Error::Io { source, .. } if backend::is_full(source.kind()) => {
@@ -166,6 +166,7 @@ impl Encryption {
             let looked =
                 start_files::checked("encryption-key-file", blocking::spawn(look), report_hang);
             let Ok(looked) = looked.await else { return };
+            self.keyring.note_look(began);
             self.archive_keys.lock().is_file_rejected =
                 looked.as_ref().is_err_and(|it| it.0 != NO_ROOM);
             match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {

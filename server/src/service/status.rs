@@ -477,6 +477,11 @@ pub(crate) fn proposal(error: &ProposalError) -> Status {
     }
 }
 
+/// A defragmentation cannot tell which key is the newest.
+pub(crate) fn key_file_hangs() -> Status {
+    Status::failed_precondition("quoin: a read of --encryption-key-file hangs; check its volume")
+}
+
 /// The membership was not changed.
 pub(crate) fn reconfiguration(error: ReconfigurationError) -> Status {
     match error {

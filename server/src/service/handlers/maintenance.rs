@@ -27,6 +27,8 @@ use crate::service::{
     status,
 };
 
+/// A member looks at its key file every second.
+const KEY_FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// Reported without a quota. etcd reports the negative value of its flag.
 const NO_QUOTA: i64 = -1;
 
@@ -161,6 +163,11 @@ impl Maintenance for MaintenanceService {
         &self,
         _request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
+        if let Some(keyring) = &self.context.observers.keyring {
+            // The caller may just have rotated the key, and expects nothing to stay under the old.
+            let looked = tokio::time::timeout(KEY_FILE_TIMEOUT, keyring.next_look()).await;
+            looked.map_err(|_elapsed| status::key_file_hangs())?;
+        }
         let collected = self.context.backend.defragment().await;
         let collected = collected.map_err(|error| match error {
             // Its text asks for a start, but the member is still running.

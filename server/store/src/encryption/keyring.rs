@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use quoin_base::atomic_file;
 use quoin_raft::Cipher;
 use serde::{Deserialize, Serialize};
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     Error, KeyFile,
@@ -49,6 +50,8 @@ pub struct Keyring {
     readers: [ArcSwapOption<Session>; 256],
     /// See [`Cipher::older_key_uses`].
     older_key_uses: AtomicU64,
+    /// When the member's last finished look at its key file began.
+    looked_at: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Clone, Debug)]
@@ -133,6 +136,7 @@ impl Keyring {
             writer: Mutex::new((session, 0)),
             readers: std::array::from_fn(|_| ArcSwapOption::empty()),
             older_key_uses: AtomicU64::new(0),
+            looked_at: watch::Sender::new(None),
         }
     }
 
@@ -176,6 +180,20 @@ impl Keyring {
         self.replace(directory, keys)?;
         *self.writer.lock() = (session, 0);
         Ok(true)
+    }
+
+    /// Notes that a look at the key file has ended, with a rotation if one was due and possible.
+    #[doc(hidden)]
+    pub fn note_look(&self, began: Instant) {
+        self.looked_at.send_replace(Some(began));
+    }
+
+    /// Waits for the end of a look that begins after this call.
+    #[doc(hidden)]
+    pub async fn next_look(&self) {
+        let (now, mut looks) = (Some(Instant::now()), self.looked_at.subscribe());
+        let looked = looks.wait_for(|began| *began >= now).await;
+        drop(looked.expect("the keyring holds the sender"));
     }
 
     /// The id of the key that wraps the data keys.

@@ -40,6 +40,8 @@ pub(super) struct Defragmentation {
     began_bytes: u64,
     /// Of all blocks, when the files were last shrunk in place.
     shrunk_at_bytes: u64,
+    /// The failed read that made the move give up, which otherwise does so for want of room.
+    move_error: Option<Error>,
 }
 
 /// How far it is.
@@ -120,6 +122,7 @@ impl Checkpointer {
             is_read_back: false,
             started: Instant::now(),
             shrunk_at_bytes: u64::MAX,
+            move_error: None,
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -256,6 +259,13 @@ impl Checkpointer {
         Ok(is_begun)
     }
 
+    /// The move gives up, because it could not read the state.
+    pub(super) fn note_unmovable(&mut self, error: Error) {
+        if let Some(running) = &mut self.defragmentation {
+            running.move_error = Some(error);
+        }
+    }
+
     /// Goes on after a step of the move.
     pub(super) fn note_moved(&mut self, step: Step) -> Result<(), Error> {
         match step {
@@ -351,10 +361,10 @@ impl Checkpointer {
         match files {
             Files::New => self.succeed(),
             Files::KeptWithOlderKey => {
-                self.refuse_without_room("encrypt all data with the newest key");
+                self.refuse_unmoved("encrypt all data with the newest key");
             }
             Files::Kept if self.is_outdated() => {
-                self.refuse_without_room("convert the state to the new format");
+                self.refuse_unmoved("convert the state to the new format");
             }
             Files::Kept => {
                 self.note_rewritten();
@@ -381,12 +391,14 @@ impl Checkpointer {
     }
 
     /// Fails the defragmentation, because the operator expects of it what only a move does.
-    fn refuse_without_room(&mut self, undone: &'static str) {
-        self.end_defragmentation(&Err(Error::NotDefragmented {
+    fn refuse_unmoved(&mut self, undone: &'static str) {
+        let move_error = (self.defragmentation.as_mut()).and_then(|it| it.move_error.take());
+        let error = move_error.unwrap_or_else(|| Error::NotDefragmented {
             path: self.shared.state.root().to_owned(),
             needed_bytes: self.room_for_move(),
             undone,
-        }));
+        });
+        self.end_defragmentation(&Err(error));
     }
 }
 

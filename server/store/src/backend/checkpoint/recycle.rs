@@ -281,7 +281,8 @@ impl Checkpointer {
             }
             Err(error @ Error::Corrupt { .. }) => {
                 // Reads of everything else go on from where it is.
-                tracing::error!(%error, "cannot give space back: replace this member's data");
+                tracing::error!(%error, "cannot give space back: the state cannot be read");
+                self.note_unmovable(error);
                 return self.give_up();
             }
             Err(error) => return Err(error),
