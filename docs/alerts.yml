@@ -212,6 +212,14 @@ groups:
           summary: "{{ $labels.instance }}: {{ $labels.part }} stands still. Check the disks, and restart the member if this lasts."
           runbook: docs/runbook.md#quoinmemberstalls
 
+      - alert: quoinConnectionsExhausted
+        expr: quoin_client_connections_available == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} accepts no more clients. Find the one that leaks connections, or raise the limit of open files."
+          runbook: docs/runbook.md#quoinconnectionsexhausted
+
       - alert: quoinSelfRepaired
         expr: quoin_self_repair_timestamp_seconds > 0 and time() - quoin_self_repair_timestamp_seconds < 86400
         labels: {severity: warning}

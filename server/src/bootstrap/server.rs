@@ -322,6 +322,7 @@ fn assemble(
             context.meter.budgets.connections.clone(),
             config.rpc_threads_count,
         );
+    serving.export_metrics(metrics);
     tls.watch_expiry(metrics, tasks);
     context.serves_clients.store(false, Ordering::Release);
     let probe = ServerProbe {

@@ -16,6 +16,7 @@ use quoin_base::{
     config::ServerConfig,
     connection::{ConnectionInfo, Connections},
     task_set::TaskSet,
+    telemetry::metrics::{Metrics, SourceKind},
 };
 use quoin_raft::transport::{PendingHandshakes, Slot};
 use quoin_tls::{Credentials, RefusalLog};
@@ -94,7 +95,15 @@ impl Limits {
     /// Waits for room for one more connection, taking it from a stalled handshake if need be.
     async fn reserve(&self) -> io::Result<OwnedSemaphorePermit> {
         let mut permit = std::pin::pin!(Arc::clone(&self.connections).acquire_owned());
+        let mut pauses_count = 0_u64;
         loop {
+            pauses_count += 1;
+            if pauses_count == SILENT_PAUSES {
+                tracing::warn!(
+                    "the limit of connections is reached, so new ones wait; find the client with \
+                     `ss -tn`, or raise the limit of open files"
+                );
+            }
             if self.connections.available_permits() == 0 {
                 self.pending.evict_oldest();
                 self.held.evict_oldest();
@@ -231,6 +240,18 @@ impl Serving {
         let limits = Limits::new(METRICS_CONNECTIONS_MAX);
         self.accept(bound, no_grpc, http, limits, BulkGate::new(1))
             .map(|ready| ready.cancel())
+    }
+
+    /// Exports how many more clients can connect.
+    pub(crate) fn export_metrics(&self, metrics: &Metrics) {
+        let connections = Arc::clone(&self.limits.connections);
+        metrics.add_source(
+            SourceKind::Gauge,
+            "quoin_client_connections_available",
+            "Further client connections that the limit of open files has room for.",
+            &[],
+            move || connections.available_permits() as f64,
+        );
     }
 
     /// The accept loops and connections, to count them.
@@ -397,6 +418,8 @@ const RESERVED_FILES: usize = 320;
 const PENDING_MAX: usize = 1024;
 /// At the connection limit, the time between two looks for a connection to evict.
 const EVICTION_PAUSE: Duration = Duration::from_millis(50);
+/// So many of those pass before a warning, which bounds its rate too.
+const SILENT_PAUSES: u64 = 100;
 /// Connections at a time of a listener for metrics.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 /// Between signs of life on a silent connection. Source: Go's listeners, which etcd uses.

@@ -41,6 +41,7 @@ pub(super) async fn requests(observer: &Observer) {
     unary_calls(member, &cluster, &caller).await;
     streams(member, &cluster, &caller).await;
     leases(member, &caller).await;
+    connections(member, &cluster).await;
     alarms_and_health(member, &cluster, &caller).await;
 
     let before = member.scrape().await.sum("etcd_debugging_auth_revision");
@@ -164,6 +165,16 @@ async fn leases(member: Target<'_>, caller: &Caller) {
         .await;
     member.is("etcd_debugging_lease_revoked_total", 1.0).await;
     member.is("etcd_debugging_lease_renewed_total", 1.0).await;
+}
+
+async fn connections(member: Target<'_>, cluster: &Cluster) {
+    let name = "quoin_client_connections_available";
+    let before = member.scrape().await.sum(name);
+    let address = ("127.0.0.1", cluster.member(0).unwrap().client_port);
+    let open = Vec::from_iter((0..50).map(|_| std::net::TcpStream::connect(address).unwrap()));
+    member.within(name, ..before - 40.0).await;
+    drop(open);
+    member.within(name, before - 10.0..).await;
 }
 
 async fn alarms_and_health(member: Target<'_>, cluster: &Cluster, caller: &Caller) {

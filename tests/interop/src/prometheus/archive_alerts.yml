@@ -50,6 +50,7 @@ tests:
     input_series:
       - {series: 'quoin_forked_peers{job="split"}', values: 1+0x2600}
       - {series: 'quoin_alarm_refuses_writes{job="tied"}', values: 1+0x2600}
+      - {series: 'quoin_client_connections_available{job="crowded"}', values: 0+0x2600}
       - {series: 'quoin_backend_damaged{job="rotten"}', values: 1+0x2600}
       - {series: 'quoin_clock_offset_seconds{job="slow"}', values: -600+0x2600}
       - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
@@ -75,6 +76,7 @@ tests:
         eval_time: 169h
         exp_samples:
           - {labels: '{alertname="quoinAlarmRefusesWrites", job="tied"}', value: 1}
+          - {labels: '{alertname="quoinConnectionsExhausted", job="crowded"}', value: 1}
           - {labels: '{alertname="quoinBackendDamaged", job="rotten"}', value: 1}
           - {labels: '{alertname="quoinClockDiffers", job="slow"}', value: 1}
           - {labels: '{alertname="quoinBackendStalls", job="hung"}', value: 1}
