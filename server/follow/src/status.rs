@@ -26,7 +26,7 @@ pub(crate) const RECORDING: &str = "recording the standby in the archive";
 /// The same holds for this problem.
 pub(crate) const LEADERLESS: &str =
     "no leader of this release answers, so the phase may have changed";
-const UNRECORDED: &str = "has not succeeded, so an unattended restore could take writes beside \
+const UNRECORDED: &str = "is not confirmed, so an unattended restore could take writes beside \
     that standby; repair the archive's storage, or wait for its first base";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {

@@ -185,10 +185,11 @@ impl Rounds<'_> {
         member.time().await;
         // This member may have applied the backlog late. It corrects its lag before it calls the
         // storage, which may be down.
-        if std::mem::take(&mut self.is_first_survey)
-            && let Some(archived) = member.mark().archived
-        {
-            monitor::add_time_marks(member, archive, archived);
+        if std::mem::take(&mut self.is_first_survey) {
+            if let Some(archived) = member.mark().archived {
+                monitor::add_time_marks(member, archive, archived);
+            }
+            standby_record::confirm_early(self.worker).await;
         }
         let (timeline, survey) = fork::survey(self.worker).await?;
         standby_record::precede_uploads(self.worker, &timeline).await;

@@ -3,58 +3,80 @@
 //! The record makes an unattended restore wait. Empty members cannot ask that standby, which has
 //! later writes than the archive, and which an operator may have promoted.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quoin_archive::{Error, Timeline};
 use quoin_state::moving::StandbyRecord;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{notes::Standing, ownership, worker::Worker};
 
 /// Twelve of a standby's announcements. After that the archive is the newer copy, and a dismantled
-/// standby must not hold up restores for ever.
+/// standby must not hold up restores for ever. A later leader counts the silence anew.
 const SILENCE_MAX: Duration = Duration::from_secs(3600);
 /// An unreachable archive delays its first look for any time, so the wait must not cost each write.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// What one leader has heard of its standbys. A later leader counts the silence anew.
-#[derive(Clone, Copy, Debug)]
-struct Hearing {
-    heard_at: Instant,
-    is_write_due: bool,
-    is_inherited: Option<bool>,
-}
-
 /// Runs until dropped.
 pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
-    let (member, mut hearing) = (&worker.member, Hearing::new(Instant::now()));
+    let (member, record) = (&worker.member, worker.member.moving.standby_record());
     // The first look at the owner records the timeline's source.
     while member.note::<Standing>(timeline.id()) == Standing::Unknown {
         sleep(LOOK_PAUSE).await;
     }
+    let mut known_inherited = None;
     loop {
         worker.settled_chain().await;
-        let (mark, timeline, now) = (member.moving.mark(), timeline.clone(), Instant::now());
-        let (cuts_count, has_had_standby) = (mark.cuts_count, mark.has_had_standby());
+        let (mark, timeline) = (member.moving.mark(), timeline.clone());
+        let cuts_count = mark.cuts_count;
         let update = move |worker: Worker| {
+            let mut is_inherited = known_inherited;
             // A promoted standby's source is its own primary.
-            if has_had_standby || !mark.was_standby() && hearing.is_inherited(&timeline)? {
-                hearing.update(&timeline, worker.member.moving.standby_record(), now)?;
+            if is_inherited.is_none() && !mark.has_had_standby() && !mark.was_standby() {
+                is_inherited = Some(has_inherited(&timeline)?);
             }
-            Ok(hearing)
+            if mark.has_had_standby() || is_inherited == Some(true) && !mark.was_standby() {
+                update(
+                    &timeline,
+                    worker.member.moving.standby_record(),
+                    mark.takes_writes(),
+                )?;
+            }
+            Ok(is_inherited)
         };
         match worker.run(update).await {
-            Ok(updated) => hearing = updated,
+            Ok(is_inherited) => known_inherited = is_inherited,
             Err(error) => log_failure(worker, &error),
         }
         tokio::select! {
             biased;
             () = member.moving.standby_heard() => {}
-            () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {}
-            () = sleep(ownership::period(worker)) => continue,
+            () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {
+                // After a switchover the old primary is a standby, even if it never calls.
+                if member.moving.mark().has_had_standby() {
+                    record.demand();
+                }
+            }
+            () = sleep(ownership::period(worker)) => {}
         }
-        hearing.hear(Instant::now());
     }
+}
+
+/// Precedes a term's first survey, which can take long, so that a sound record is not reported
+/// meanwhile. The survey meets a failure again.
+pub(super) async fn confirm_early(worker: &Worker) {
+    let id = worker.member.mark().timeline;
+    if id.is_empty() || !worker.member.moving.mark().has_had_standby() {
+        return;
+    }
+    let timeline = Timeline::new(Arc::clone(&worker.archive.target.storage), &id);
+    let look = move |worker: Worker| {
+        if timeline.has_had_standby()? {
+            (worker.member.moving.standby_record()).observe(timeline.has_standby()?);
+        }
+        Ok(())
+    };
+    let _ = worker.run(look).await;
 }
 
 /// Checked in each round, because a storage can return to a time that differs in nothing else.
@@ -104,62 +126,38 @@ fn mend(timeline: &Timeline, record: &StandbyRecord) -> Result<(), Error> {
     Ok(())
 }
 
-impl Hearing {
-    fn new(now: Instant) -> Self {
-        Self {
-            heard_at: now,
-            is_write_due: false,
-            is_inherited: None,
-        }
-    }
+/// Whether the cluster was restored from one with a standby. That standby cannot follow this
+/// cluster, but an operator can still promote it. Blocks.
+fn has_inherited(timeline: &Timeline) -> Result<bool, Error> {
+    Ok(timeline.has_had_standby()? || timeline.is_of_primary()?)
+}
 
-    fn hear(&mut self, now: Instant) {
-        (self.heard_at, self.is_write_due) = (now, true);
-    }
-
-    /// Whether the cluster was restored from one with a standby. That standby cannot follow this
-    /// cluster, but an operator can still promote it. Blocks.
-    fn is_inherited(&mut self, timeline: &Timeline) -> Result<bool, Error> {
-        if self.is_inherited.is_none() {
-            self.is_inherited = Some(timeline.has_had_standby()? || timeline.is_of_primary()?);
-        }
-        Ok(self.is_inherited == Some(true))
-    }
-
-    /// For a cluster that has had a standby. Blocks.
-    fn update(
-        &mut self,
-        timeline: &Timeline,
-        record: &StandbyRecord,
-        now: Instant,
-    ) -> Result<(), Error> {
-        if self.is_write_due {
+/// For a cluster that has had a standby. One that takes no writes keeps the record: its standby is
+/// silent because it has taken over, and the archive may have failed to learn that. Blocks.
+fn update(timeline: &Timeline, record: &StandbyRecord, takes_writes: bool) -> Result<(), Error> {
+    mend(timeline, record)?;
+    if takes_writes && record.expire(SILENCE_MAX) {
+        if let Err(error) = timeline.delete_standby() {
+            // A storage that refuses deletions is asked again only after another hour.
             record.demand();
+            return mend(timeline, record).and(Err(error));
         }
-        mend(timeline, record)?;
-        if now.duration_since(self.heard_at) > SILENCE_MAX && record.expire() {
-            timeline.delete_standby()?;
-            tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
-        }
-        self.is_write_due = false;
-        Ok(())
+        tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
     }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use quoin_archive::storage::Memory;
 
     use super::*;
 
-    #[test]
-    fn the_record_lasts_until_one_leader_has_heard_no_standby_for_an_hour() {
+    #[tokio::test(start_paused = true)]
+    async fn the_record_lasts_until_one_leader_of_a_primary_has_heard_no_standby_for_an_hour() {
         let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
-        let began = Instant::now();
-        let (mut hearing, record) = (Hearing::new(began), StandbyRecord::default());
-        let _recorder = record.recorder(true);
+        let (began, record) = (tokio::time::Instant::now(), StandbyRecord::default());
+        let mut recorder = record.recorder(true);
         for (minute, event, is_recorded) in [
             (0, "", true),
             (50, "announcement", true),
@@ -169,16 +167,26 @@ mod tests {
             (162, "election", false),
             (163, "announcement", true),
             (164, "deletion", true),
-            (224, "", false),
+            (300, "announcement in an outage", true),
+            (301, "", true),
+            (400, "fence", true),
+            (401, "", false),
         ] {
-            let now = began + Duration::from_secs(60 * minute);
+            tokio::time::sleep_until(began + Duration::from_secs(60 * minute)).await;
             match event {
-                "announcement" => hearing.hear(now),
-                "election" => hearing = Hearing::new(now),
+                "announcement" => record.demand(),
+                "announcement in an outage" => {
+                    record.demand();
+                    continue;
+                }
+                "election" => {
+                    drop(recorder);
+                    recorder = record.recorder(true);
+                }
                 "deletion" => timeline.delete_standby().unwrap(),
                 _ => {}
             }
-            hearing.update(&timeline, &record, now).unwrap();
+            update(&timeline, &record, event != "fence").unwrap();
             assert_eq!(record.unrecorded(), None, "{minute}");
             assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");
             assert!(timeline.has_had_standby().unwrap());

@@ -10,7 +10,11 @@ use tokio::time::Instant;
 
 /// Local to the leader, so a new one confirms the record anew.
 #[derive(Debug, Default)]
-pub struct StandbyRecord(Mutex<State>);
+pub struct StandbyRecord {
+    state: Mutex<State>,
+    /// The last demand, or else the start of the term. It changes under the lock of `state`.
+    needed_at: Mutex<Option<Instant>>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 enum State {
@@ -45,7 +49,9 @@ impl StandbyRecord {
 
     /// Begins a term in which this member keeps the record.
     pub fn recorder(&self, has_had_standby: bool) -> Recorder<'_> {
-        *self.0.lock() = match has_had_standby {
+        let mut state = self.state.lock();
+        *self.needed_at.lock() = Some(Instant::now());
+        *state = match has_had_standby {
             true => State::Unseen(Instant::now()),
             false => State::Absent,
         };
@@ -54,7 +60,7 @@ impl StandbyRecord {
 
     /// `None` if nothing is known to be missing.
     pub fn unrecorded(&self) -> Option<Unrecorded> {
-        match *self.0.lock() {
+        match *self.state.lock() {
             State::Unseen(since) | State::Due(since) => match since.elapsed() > Self::TIMEOUT {
                 true => Some(Unrecorded::Overdue),
                 false => Some(Unrecorded::Pending),
@@ -69,17 +75,18 @@ impl StandbyRecord {
 
     /// Whether the record has to be written.
     pub fn is_due(&self) -> bool {
-        matches!(*self.0.lock(), State::Due(_))
+        matches!(*self.state.lock(), State::Due(_))
     }
 
     /// Whether the record was there at the last look.
     pub fn is_confirmed(&self) -> bool {
-        matches!(*self.0.lock(), State::Confirmed(_))
+        matches!(*self.state.lock(), State::Confirmed(_))
     }
 
     /// Notes that the record is needed, and that the leader is about to look for it.
     pub fn demand(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
+        *self.needed_at.lock() = Some(Instant::now());
         *state = match *state {
             State::Unseen(since) => State::Due(since),
             State::Absent => State::Due(Instant::now()),
@@ -91,7 +98,7 @@ impl StandbyRecord {
     /// Notes what the archive holds. A demand lasts until the record is there, and a record that
     /// has vanished is due again.
     pub fn observe(&self, is_recorded: bool) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         *state = match (*state, is_recorded) {
             (State::Needless, _) => State::Needless,
             (_, true) => State::Confirmed(None),
@@ -101,20 +108,22 @@ impl StandbyRecord {
         };
     }
 
-    /// Notes that the leader is about to delete the record. False if a standby has just called.
-    pub fn expire(&self) -> bool {
-        let mut state = self.0.lock();
-        let is_unasked = matches!(*state, State::Confirmed(None));
-        if is_unasked {
+    /// Whether the leader may delete the record, because nobody has demanded it for `silence`.
+    /// It counts as deleted from then on.
+    pub fn expire(&self, silence: Duration) -> bool {
+        let mut state = self.state.lock();
+        let is_expired = matches!(*state, State::Confirmed(None))
+            && (self.needed_at.lock()).is_some_and(|at| at.elapsed() > silence);
+        if is_expired {
             *state = State::Absent;
         }
-        is_unasked
+        is_expired
     }
 }
 
 impl Drop for Recorder<'_> {
     fn drop(&mut self) {
-        *self.0.0.lock() = State::Needless;
+        *self.0.state.lock() = State::Needless;
     }
 }
 
