@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving;
+use quoin_tests::{moving, wait};
 
 use super::promotion::{pair_with_archive, restore_despite, wait_object};
 use super::support::{
@@ -342,7 +342,10 @@ async fn a_primary_that_has_diverged_and_was_restored_since_is_deposed() {
         .map(|it| it.unwrap().path());
     let fork = folders.filter(|it| it.is_dir()).max().unwrap();
     let fork = fork.file_name().unwrap().display().to_string();
-    ctl(&a, &format!("archive take-over {url} --timeline={fork}")).unwrap();
+    // The record precedes the fork's base, without which the command refuses.
+    let line = format!("archive take-over {url} --timeline={fork}");
+    let taken_over = wait::until("the base", moving::DEADLINE, async || ctl(&a, &line));
+    taken_over.await.unwrap();
     wait_logged(&b, &fork).await;
     lose_disk(&mut a, 0);
     restore_despite(&mut a, archive.path(), "had a standby").await;
