@@ -24,11 +24,16 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     while member.note::<Standing>(timeline.id()) == Standing::Unknown {
         sleep(LOOK_PAUSE).await;
     }
-    let mut known_inherited = None;
+    let (mut known_inherited, mut cuts_count) = (None, member.moving.mark().cuts_count);
     loop {
         worker.settled_chain().await;
         let (mark, timeline) = (member.moving.mark(), timeline.clone());
-        let cuts_count = mark.cuts_count;
+        // After a switchover the old primary is a standby, even if it never calls.
+        if std::mem::replace(&mut cuts_count, mark.cuts_count) != mark.cuts_count
+            && mark.has_had_standby()
+        {
+            record.demand();
+        }
         let update = move |worker: Worker| {
             let mut is_inherited = known_inherited;
             // A promoted standby's source is its own primary.
@@ -51,12 +56,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         tokio::select! {
             biased;
             () = member.moving.standby_heard() => {}
-            () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {
-                // After a switchover the old primary is a standby, even if it never calls.
-                if member.moving.mark().has_had_standby() {
-                    record.demand();
-                }
-            }
+            () = member.moving.wait_for(|mark| mark.cuts_count != cuts_count) => {}
             () = sleep(ownership::period(worker)) => {}
         }
     }
