@@ -92,11 +92,13 @@ fn obstacles<S: StateMachine>(
     let is_slower = core.log_store.writing_for() >= timeout.max(core.quorum_sync_time() * 2);
     // The follower that waits for those entries stays behind until another member leads.
     let is_unread = core.log_store.reading_for() >= hung.max(core.quorum_sync_time() * 2);
+    // Such a read counts in the sync time too, but calls for a successor that has been faster.
+    let is_only_unread = is_unread && core.log_store.writing_for() < hung;
     let found = [
         (unreached >= hung).then_some(Obstacle::Dial),
         (is_slower && is_spared && core.is_leader()).then_some(Obstacle::Log),
         (is_unread && core.is_leader()).then_some(Obstacle::Read),
-        is_stalled.then_some(Obstacle::Replication),
+        (is_stalled && !is_only_unread).then_some(Obstacle::Replication),
         (delay >= hung).then_some(Obstacle::Apply),
     ];
     found.into_iter().flatten().collect()
