@@ -178,7 +178,7 @@ async fn a_standby_takes_no_older_users_at_the_same_auth_revision() {
                 .then_some(())
                 .ok_or("behind")
         };
-        quoin_tests::wait::until("the users", moving::DEADLINE, copied)
+        wait::until("the users", moving::DEADLINE, copied)
             .await
             .unwrap();
         b.kill_all().unwrap();

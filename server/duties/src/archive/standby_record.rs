@@ -41,10 +41,14 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
                 is_inherited = Some(has_inherited(&timeline)?);
             }
             if mark.has_had_standby() || is_inherited == Some(true) && !mark.was_standby() {
+                // A fenced or deposed cluster's standby is silent because it has taken over, and
+                // a silent one may have writes that a lagging archive lacks.
+                let is_newer_copy =
+                    mark.takes_writes() && worker.archive.figures.lock().lag < SILENCE_MAX / 2;
                 update(
                     &timeline,
                     worker.member.moving.standby_record(),
-                    mark.takes_writes(),
+                    is_newer_copy,
                 )?;
             }
             Ok(is_inherited)
@@ -132,11 +136,11 @@ fn has_inherited(timeline: &Timeline) -> Result<bool, Error> {
     Ok(timeline.has_had_standby()? || timeline.is_of_primary()?)
 }
 
-/// For a cluster that has had a standby. One that takes no writes keeps the record: its standby is
-/// silent because it has taken over, and the archive may have failed to learn that. Blocks.
-fn update(timeline: &Timeline, record: &StandbyRecord, takes_writes: bool) -> Result<(), Error> {
+/// For a cluster that has had a standby. The record expires only if the archive is the newer copy.
+/// Blocks.
+fn update(timeline: &Timeline, record: &StandbyRecord, is_newer_copy: bool) -> Result<(), Error> {
     mend(timeline, record)?;
-    if takes_writes && record.expire(SILENCE_MAX) {
+    if is_newer_copy && record.expire(SILENCE_MAX) {
         if let Err(error) = timeline.delete_standby() {
             // A storage that refuses deletions is asked again only after another hour.
             record.demand();
