@@ -383,3 +383,12 @@ async fn no_defragmentation_overtakes_a_rotation() {
     cluster.terminate(0).await.unwrap();
     ctl(&offline);
 }
+
+#[tokio::test]
+async fn a_defragmentation_fails_while_the_key_file_is_unusable() {
+    let cluster = Cluster::start(Options::new(1).encrypted()).await.unwrap();
+    fs::write(cluster.key_file().unwrap(), "half a file").unwrap();
+    let line = format!("--endpoints={} defrag", cluster.url(0));
+    let (status, _, errors) = finish(&mut command(&line), "");
+    assert!(status != 0 && errors.contains("an old key"), "{errors}");
+}

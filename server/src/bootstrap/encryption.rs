@@ -166,7 +166,8 @@ impl Encryption {
             let looked =
                 start_files::checked("encryption-key-file", blocking::spawn(look), report_hang);
             let Ok(looked) = looked.await else { return };
-            self.keyring.note_look(began);
+            let is_unrotated = looked.as_ref().is_err_and(|it| it.0 != KEYRING_LOST);
+            self.keyring.note_look(began, !is_unrotated);
             self.archive_keys.lock().is_file_rejected =
                 looked.as_ref().is_err_and(|it| it.0 != NO_ROOM);
             match looked.map_err(|(problem, error)| (problem, error_chain(&error))) {

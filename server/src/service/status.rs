@@ -477,9 +477,12 @@ pub(crate) fn proposal(error: &ProposalError) -> Status {
     }
 }
 
-/// A defragmentation cannot tell which key is the newest.
-pub(crate) fn key_file_hangs() -> Status {
-    Status::failed_precondition("quoin: a read of --encryption-key-file hangs; check its volume")
+/// A defragmentation has ended, but the key file may have a newer key than the member.
+pub(crate) fn key_not_rotated() -> Status {
+    Status::failed_precondition(
+        "quoin: the state is defragmented, but may be under an old key, because the member could \
+         not take up its --encryption-key-file; fix what its log says, and run `defrag` again",
+    )
 }
 
 /// The membership was not changed.

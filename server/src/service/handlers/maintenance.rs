@@ -15,6 +15,7 @@ use quoin_proto::{
 };
 use quoin_state::proposal::Outcome;
 use quoin_store::backend::Error as BackendError;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 use super::{
@@ -163,11 +164,12 @@ impl Maintenance for MaintenanceService {
         &self,
         _request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        if let Some(keyring) = &self.context.observers.keyring {
-            // The caller may just have rotated the key, and expects nothing to stay under the old.
-            let looked = tokio::time::timeout(KEY_FILE_TIMEOUT, keyring.next_look()).await;
-            looked.map_err(|_elapsed| status::key_file_hangs())?;
-        }
+        // The caller may just have rotated the key, and expects nothing to stay under the old one.
+        // The work is done in any case, because the rotation may wait for the room that it makes.
+        let has_newest_key = match &self.context.observers.keyring {
+            Some(keyring) => timeout(KEY_FILE_TIMEOUT, keyring.next_look()).await == Ok(true),
+            None => true,
+        };
         let collected = self.context.backend.defragment().await;
         let collected = collected.map_err(|error| match error {
             // Its text asks for a start, but the member is still running.
@@ -181,6 +183,9 @@ impl Maintenance for MaintenanceService {
             other => other,
         });
         collected.map_err(|error| status::internal(&error))?;
+        if !has_newest_key {
+            return Err(status::key_not_rotated());
+        }
         // Source: etcd 3.7, whose reply has no header.
         Ok(Response::new(DefragmentResponse::default()))
     }

@@ -50,8 +50,9 @@ pub struct Keyring {
     readers: [ArcSwapOption<Session>; 256],
     /// See [`Cipher::older_key_uses`].
     older_key_uses: AtomicU64,
-    /// When the member's last finished look at its key file began.
-    looked_at: watch::Sender<Option<Instant>>,
+    /// When the member's last finished look at its key file began, and whether it has left the
+    /// file's newest key in use.
+    last_look: watch::Sender<Option<(Instant, bool)>>,
 }
 
 #[derive(Clone, Debug)]
@@ -136,7 +137,7 @@ impl Keyring {
             writer: Mutex::new((session, 0)),
             readers: std::array::from_fn(|_| ArcSwapOption::empty()),
             older_key_uses: AtomicU64::new(0),
-            looked_at: watch::Sender::new(None),
+            last_look: watch::Sender::new(None),
         }
     }
 
@@ -182,18 +183,19 @@ impl Keyring {
         Ok(true)
     }
 
-    /// Notes that a look at the key file has ended, with a rotation if one was due and possible.
+    /// Notes that a look at the key file has ended, and whether its newest key is in use.
     #[doc(hidden)]
-    pub fn note_look(&self, began: Instant) {
-        self.looked_at.send_replace(Some(began));
+    pub fn note_look(&self, began: Instant, is_current: bool) {
+        self.last_look.send_replace(Some((began, is_current)));
     }
 
-    /// Waits for the end of a look that begins after this call.
+    /// Waits for a look that begins after this call. Returns whether the newest key is in use.
     #[doc(hidden)]
-    pub async fn next_look(&self) {
-        let (now, mut looks) = (Some(Instant::now()), self.looked_at.subscribe());
-        let looked = looks.wait_for(|began| *began >= now).await;
-        drop(looked.expect("the keyring holds the sender"));
+    pub async fn next_look(&self) -> bool {
+        let (now, mut looks) = (Instant::now(), self.last_look.subscribe());
+        let look = looks.wait_for(|look| look.is_some_and(|(began, _)| began >= now));
+        let look = *look.await.expect("the keyring holds the sender");
+        look.is_some_and(|(_, is_current)| is_current)
     }
 
     /// The id of the key that wraps the data keys.
