@@ -49,7 +49,7 @@ impl Verb {
     pub(super) async fn back(&mut self, is_rehearsal: bool) -> Result<()> {
         let guarding = self.guarding().await?;
         let session = &guarding.session;
-        let etcd = session.link()?.shared().await?;
+        let etcd = session.link()?.shared_now().await?;
         if !is_rehearsal {
             Note::RollbackBegun.set(session, true).await?;
         }

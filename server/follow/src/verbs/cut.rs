@@ -343,7 +343,7 @@ impl Verb {
         }
         let mark = self.local.mark();
         if mark.is_of_etcd() && self.local.may_have_missed_cut(&mark) {
-            let alarms = fence::alarms(&*self.local.link()?.shared().await?).await?;
+            let alarms = fence::alarms(&*self.local.link()?.shared_now().await?).await?;
             if alarms.iter().any(|it| Fence::of(&mark).is_kin(it)) {
                 return Err(Error::MissedCut);
             }

@@ -173,6 +173,17 @@ impl Link {
         opened
     }
 
+    /// The same for an operator's command, which may follow the source's restart at once. It does
+    /// not fail for a dial that began before it.
+    pub(crate) async fn shared_now(&self) -> Result<Arc<Connection>> {
+        let mut shared = self.shared.lock().await;
+        if let Shared::Failed(..) = *shared {
+            *shared = Shared::None;
+        }
+        drop(shared);
+        self.shared().await
+    }
+
     /// Refuses a split source while this cluster follows, so that all its connections lead to one
     /// half. After a cut, either half is worth fencing.
     pub(crate) async fn connect(&self, prefer: Prefer) -> Result<Arc<Connection>> {
@@ -524,3 +535,6 @@ impl Link {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;
