@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_archive::{Error, Timeline};
+use quoin_base::error_chain::error_chain;
 use quoin_state::moving::StandbyRecord;
 use tokio::time::sleep;
 
@@ -35,21 +36,16 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             record.demand();
         }
         let update = move |worker: Worker| {
-            let mut is_inherited = known_inherited;
             // A promoted standby's source is its own primary.
-            if is_inherited.is_none() && !mark.has_had_standby() && !mark.was_standby() {
-                is_inherited = Some(has_inherited(&timeline)?);
-            }
-            if mark.has_had_standby() || is_inherited == Some(true) && !mark.was_standby() {
-                // A fenced or deposed cluster's standby is silent because it has taken over, and
-                // a silent one may have writes that a lagging archive lacks.
-                let is_newer_copy =
-                    mark.takes_writes() && worker.archive.figures.lock().lag < SILENCE_MAX / 2;
-                update(
-                    &timeline,
-                    worker.member.moving.standby_record(),
-                    is_newer_copy,
-                )?;
+            let is_inherited = match known_inherited {
+                _ if mark.has_had_standby() || mark.was_standby() => None,
+                None => Some(has_inherited(&timeline)?),
+                known => known,
+            };
+            if mark.has_had_standby() || is_inherited == Some(true) {
+                let lag = worker.archive.figures.lock().lag;
+                let record = worker.member.moving.standby_record();
+                update(&timeline, record, mark.takes_writes(), lag)?;
             }
             Ok(is_inherited)
         };
@@ -88,7 +84,7 @@ pub(super) async fn confirm_early(worker: &Worker) {
 pub(super) fn is_in_place(worker: &Worker, timeline: &Timeline) -> Result<bool, Error> {
     let moving = &worker.member.moving;
     match moving.standby_record().is_confirmed() {
-        true => timeline.has_standby(),
+        true => Ok(timeline.has_standby()? && timeline.has_had_standby()?),
         false => Ok(!moving.mark().has_had_standby() || timeline.has_had_standby()?),
     }
 }
@@ -136,15 +132,27 @@ fn has_inherited(timeline: &Timeline) -> Result<bool, Error> {
     Ok(timeline.has_had_standby()? || timeline.is_of_primary()?)
 }
 
-/// For a cluster that has had a standby. The record expires only if the archive is the newer copy.
-/// Blocks.
-fn update(timeline: &Timeline, record: &StandbyRecord, is_newer_copy: bool) -> Result<(), Error> {
+/// For a cluster that has had a standby, and whose archive is behind by `lag`. Blocks.
+fn update(
+    timeline: &Timeline,
+    record: &StandbyRecord,
+    takes_writes: bool,
+    lag: Duration,
+) -> Result<(), Error> {
     mend(timeline, record)?;
+    // A fenced or deposed cluster's standby is silent because it has taken over, and a silent one
+    // may have writes that a lagging archive lacks.
+    let is_newer_copy = takes_writes && lag < SILENCE_MAX / 2;
     if is_newer_copy && record.expire(SILENCE_MAX) {
         if let Err(error) = timeline.delete_standby() {
             // A storage that refuses deletions is asked again only after another hour.
             record.demand();
-            return mend(timeline, record).and(Err(error));
+            let error = error_chain(&error);
+            tracing::warn!(
+                error,
+                "cannot delete the archive's record of a silent standby"
+            );
+            return mend(timeline, record);
         }
         tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
     }
@@ -174,7 +182,8 @@ mod tests {
             (300, "announcement in an outage", true),
             (301, "", true),
             (400, "fence", true),
-            (401, "", false),
+            (401, "backlog", true),
+            (402, "", false),
         ] {
             tokio::time::sleep_until(began + Duration::from_secs(60 * minute)).await;
             match event {
@@ -190,7 +199,8 @@ mod tests {
                 "deletion" => timeline.delete_standby().unwrap(),
                 _ => {}
             }
-            update(&timeline, &record, event != "fence").unwrap();
+            let lag = Duration::from_secs(if event == "backlog" { 1800 } else { 1799 });
+            update(&timeline, &record, event != "fence", lag).unwrap();
             assert_eq!(record.unrecorded(), None, "{minute}");
             assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");
             assert!(timeline.has_had_standby().unwrap());

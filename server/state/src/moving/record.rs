@@ -10,10 +10,13 @@ use tokio::time::Instant;
 
 /// Local to the leader, so a new one confirms the record anew.
 #[derive(Debug, Default)]
-pub struct StandbyRecord {
-    state: Mutex<State>,
-    /// The last demand, or else the start of the term. It changes under the lock of `state`.
-    needed_at: Mutex<Option<Instant>>,
+pub struct StandbyRecord(Mutex<Term>);
+
+#[derive(Debug, Default)]
+struct Term {
+    state: State,
+    /// The last demand, or else the start of the term.
+    needed_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,9 +52,9 @@ impl StandbyRecord {
 
     /// Begins a term in which this member keeps the record.
     pub fn recorder(&self, has_had_standby: bool) -> Recorder<'_> {
-        let mut state = self.state.lock();
-        *self.needed_at.lock() = Some(Instant::now());
-        *state = match has_had_standby {
+        let mut term = self.0.lock();
+        term.needed_at = Some(Instant::now());
+        term.state = match has_had_standby {
             true => State::Unseen(Instant::now()),
             false => State::Absent,
         };
@@ -60,7 +63,7 @@ impl StandbyRecord {
 
     /// `None` if nothing is known to be missing.
     pub fn unrecorded(&self) -> Option<Unrecorded> {
-        match *self.state.lock() {
+        match self.0.lock().state {
             State::Unseen(since) | State::Due(since) => match since.elapsed() > Self::TIMEOUT {
                 true => Some(Unrecorded::Overdue),
                 false => Some(Unrecorded::Pending),
@@ -75,19 +78,19 @@ impl StandbyRecord {
 
     /// Whether the record has to be written.
     pub fn is_due(&self) -> bool {
-        matches!(*self.state.lock(), State::Due(_))
+        matches!(self.0.lock().state, State::Due(_))
     }
 
     /// Whether the record was there at the last look.
     pub fn is_confirmed(&self) -> bool {
-        matches!(*self.state.lock(), State::Confirmed(_))
+        matches!(self.0.lock().state, State::Confirmed(_))
     }
 
     /// Notes that the record is needed, and that the leader is about to look for it.
     pub fn demand(&self) {
-        let mut state = self.state.lock();
-        *self.needed_at.lock() = Some(Instant::now());
-        *state = match *state {
+        let mut term = self.0.lock();
+        term.needed_at = Some(Instant::now());
+        term.state = match term.state {
             State::Unseen(since) => State::Due(since),
             State::Absent => State::Due(Instant::now()),
             State::Confirmed(None) => State::Confirmed(Some(Instant::now())),
@@ -98,8 +101,8 @@ impl StandbyRecord {
     /// Notes what the archive holds. A demand lasts until the record is there, and a record that
     /// has vanished is due again.
     pub fn observe(&self, is_recorded: bool) {
-        let mut state = self.state.lock();
-        *state = match (*state, is_recorded) {
+        let mut term = self.0.lock();
+        term.state = match (term.state, is_recorded) {
             (State::Needless, _) => State::Needless,
             (_, true) => State::Confirmed(None),
             (State::Due(since) | State::Confirmed(Some(since)), false) => State::Due(since),
@@ -111,11 +114,11 @@ impl StandbyRecord {
     /// Whether the leader may delete the record, because nobody has demanded it for `silence`.
     /// It counts as deleted from then on.
     pub fn expire(&self, silence: Duration) -> bool {
-        let mut state = self.state.lock();
-        let is_expired = matches!(*state, State::Confirmed(None))
-            && (self.needed_at.lock()).is_some_and(|at| at.elapsed() > silence);
+        let mut term = self.0.lock();
+        let is_expired = matches!(term.state, State::Confirmed(None))
+            && term.needed_at.is_some_and(|at| at.elapsed() > silence);
         if is_expired {
-            *state = State::Absent;
+            term.state = State::Absent;
         }
         is_expired
     }
@@ -123,7 +126,7 @@ impl StandbyRecord {
 
 impl Drop for Recorder<'_> {
     fn drop(&mut self) {
-        *self.0.state.lock() = State::Needless;
+        self.0.0.lock().state = State::Needless;
     }
 }
 
