@@ -81,14 +81,17 @@ struct Limits {
     pending: PendingHandshakes,
     /// Those in the lobby. They yield only to the limit of connections, so an inspection gets in.
     held: PendingHandshakes,
+    /// Logged when the limit of connections has held for a while.
+    warning: &'static str,
 }
 
 impl Limits {
-    fn new(connections_max: usize) -> Self {
+    fn new(connections_max: usize, warning: &'static str) -> Self {
         Self {
             connections: Arc::new(Semaphore::new(connections_max)),
             pending: PendingHandshakes::new(PENDING_MAX),
             held: PendingHandshakes::new(usize::MAX),
+            warning,
         }
     }
 
@@ -99,10 +102,7 @@ impl Limits {
         loop {
             pauses_count += 1;
             if pauses_count == SILENT_PAUSES {
-                tracing::warn!(
-                    "the limit of connections is reached, so new ones wait; find the client with \
-                     `ss -tn`, or raise the limit of open files"
-                );
+                tracing::warn!("{}", self.warning);
             }
             if self.connections.available_permits() == 0 {
                 self.pending.evict_oldest();
@@ -120,7 +120,7 @@ impl Serving {
     pub fn new(options: Options) -> Self {
         Self {
             tasks: TaskSet::new(),
-            limits: Limits::new(options.connections_max),
+            limits: Limits::new(options.connections_max, CLIENTS_WAIT),
             options,
             tls: None,
             refusals: RefusalLog::new("client"),
@@ -237,7 +237,7 @@ impl Serving {
         bound.traffic = Traffic::Http;
         tracing::info!(address = bound.address(), "serving metrics");
         // Clients that take all their connections must not keep probes out.
-        let limits = Limits::new(METRICS_CONNECTIONS_MAX);
+        let limits = Limits::new(METRICS_CONNECTIONS_MAX, PROBES_WAIT);
         self.accept(bound, no_grpc, http, limits, BulkGate::new(1))
             .map(|ready| ready.cancel())
     }
@@ -420,6 +420,10 @@ const PENDING_MAX: usize = 1024;
 const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 /// So many of those pass before a warning, which bounds its rate too.
 const SILENT_PAUSES: u64 = 100;
+const CLIENTS_WAIT: &str = "the limit of connections is reached, so new ones wait; find the client \
+    with `ss -tn`, or raise the limit of open files";
+const PROBES_WAIT: &str = "all connections of the metrics port are in use, so probes wait; find the \
+    client that holds them with `ss -tn`";
 /// Connections at a time of a listener for metrics.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 /// Between signs of life on a silent connection. Source: Go's listeners, which etcd uses.
@@ -446,7 +450,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let _client = TcpStream::connect(address).await.unwrap();
-        let (places, acceptor) = (Limits::new(1), Acceptor::Tcp(listener));
+        let (places, acceptor) = (Limits::new(1, CLIENTS_WAIT), Acceptor::Tcp(listener));
         let (accepted, ..) = accept_one(&places, &acceptor).await.unwrap();
         let Accepted::Tcp(stream, _) = accepted else {
             panic!("accepted from another socket");
