@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use futures_util::Stream;
 use openraft::RaftLogReader;
+use quoin_failpoint::failpoint;
 
 use super::{LogStore, Shared, cipher};
 use crate::error::Error;
@@ -93,7 +94,11 @@ impl Shared {
         bytes_max: usize,
     ) -> Result<Vec<quoin_wal::Entry>, Error> {
         loop {
-            match self.reads.time(|| self.wal.read(range.clone(), bytes_max)) {
+            let read = self.reads.time(|| {
+                failpoint!("raft-read-before-log");
+                self.wal.read(range.clone(), bytes_max)
+            });
+            match read {
                 // Each round narrows the range, and an empty range is never refused.
                 Err(quoin_wal::Error::OutOfRange { first, next, .. })
                     if range.start < first || range.end > next =>

@@ -46,13 +46,14 @@ pub enum Scene {
 }
 
 /// The points that are not met in [`Scene::Steady`], by the beginning of their names.
-const SCENES: [(&str, Scene); 30] = [
+const SCENES: [(&str, Scene); 31] = [
     ("move-", Scene::Move),
     ("archive-", Scene::Archive),
     ("wal-open-", Scene::Start),
     ("wal-close-", Scene::Stop),
     ("wal-extend-", Scene::Founding),
     ("raft-agree-", Scene::Start),
+    ("raft-read-", Scene::Start),
     ("raft-force-", Scene::Force),
     ("raft-behind-", Scene::Offline),
     ("raft-snapshot-before-install", Scene::Receiver),

@@ -104,6 +104,10 @@ pub const POINTS: &[Listed] = &[
         "a purge goes from consensus to the log",
     ),
     point(
+        "raft-read-before-log",
+        "entries that are not in the cache are read from the log",
+    ),
+    point(
         "raft-agree-before-purge",
         "a log that ends before the installed state is made to begin behind it, at the start",
     ),
