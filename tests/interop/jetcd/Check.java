@@ -118,7 +118,7 @@ public class Check {
         fails(NoLeaderException.class, first.leader(name));
     }
 
-    public static void main(String[] arguments) {
+    static void main() {
         // jetcd's threads would keep the process alive, so both outcomes exit explicitly.
         try {
             String[] urls = System.getenv("ENDPOINTS").split(",");

@@ -17,7 +17,7 @@ const CHECK_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The Maven goal that copies a project's libraries into a directory.
 const COPY_DEPENDENCIES: &str =
-    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+    "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
 
 /// A client library of another language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

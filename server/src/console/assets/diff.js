@@ -94,7 +94,7 @@ function compare(old, now) {
     }
   }
   const lines = old.slice(0, start).map((line) => [" ", line]);
-  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length || j < b.length;) {
     if (a[i] === b[j]) {
       lines.push([" ", a[i++]]);
       j++;

@@ -54,7 +54,7 @@ export function exportRange(range) {
  * @param {KeyRange} range @param {string} revision @param {AbortSignal} signal
  */
 async function* pages({ key, end }, revision, signal) {
-  for (let limit = PAGE_KEYS_FIRST; ; ) {
+  for (let limit = PAGE_KEYS_FIRST; ;) {
     try {
       const request = { ...encodeRange({ key, end }), revision, limit };
       const { kvs = [], more } = await call("kv/range", request, signal);

@@ -185,7 +185,7 @@ func policy(words string) option {
 		return oid(private + word)
 	}
 	values := map[string][]byte{}
-	for _, word := range strings.Fields(words) {
+	for word := range strings.FieldsSeq(words) {
 		count := []byte{word[len(word)-1] - '0'}
 		from, to, isMapping := strings.Cut(word, ">")
 		switch kind, _, _ := strings.Cut(word, "="); {
@@ -231,17 +231,17 @@ func policies() {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(words ...string) string { return words[random.IntN(len(words))] }
 	for range 40 {
-		row := ""
+		var row strings.Builder
 		for range 3 {
-			row += "|" + strings.Join(strings.Fields(pick("1", "1 2", "any", "any", "2 any")+
+			row.WriteString("|" + strings.Join(strings.Fields(pick("1", "1 2", "any", "any", "2 any")+
 				pick("", "", " 1>2", " 2>1")+pick("", " require=0", " require=2")+
-				pick("", "", " nomap=0", " nomap=1")+pick("", "", " noany=0", " noany=1")), " ")
+				pick("", "", " nomap=0", " nomap=1")+pick("", "", " noany=0", " noany=1")), " "))
 		}
-		rows = append(rows, row+"|"+pick("1", "2", "any"))
+		rows = append(rows, row.String()+"|"+pick("1", "2", "any"))
 	}
 	for _, row := range rows {
 		var options []option
-		for _, words := range strings.Split(row, "|") {
+		for words := range strings.SplitSeq(row, "|") {
 			options = append(options, policy(words))
 		}
 		line("policies "+row, options...)

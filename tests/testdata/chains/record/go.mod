@@ -1,3 +1,3 @@
 module record
 
-go 1.24
+go 1.27.0

@@ -57,7 +57,8 @@ func main() {
 		}
 		return strings.Join(found, ",")
 	}
-	table := "name\tas client\tas server\tcommon name\thost\tkey\ttrusted\tsent\n"
+	var table strings.Builder
+	table.WriteString("name\tas client\tas server\tcommon name\thost\tkey\ttrusted\tsent\n")
 	for _, c := range chains {
 		commonName := ""
 		if parsed, err := x509.ParseCertificate(c.sent[0].der()); err == nil {
@@ -65,10 +66,10 @@ func main() {
 		}
 		keyName := c.sent[0].key
 		write(filepath.Join(output, keyName+".key"), privateKey(keyName))
-		table += strings.Join([]string{c.name, verdict(c, asClient(c)), verdict(c, asServer(programs, c)),
-			string(must(json.Marshal(commonName))), c.host, keyName, numbers(c.trusted), numbers(c.sent)}, "\t") + "\n"
+		table.WriteString(strings.Join([]string{c.name, verdict(c, asClient(c)), verdict(c, asServer(programs, c)),
+			string(must(json.Marshal(commonName))), c.host, keyName, numbers(c.trusted), numbers(c.sent)}, "\t") + "\n")
 	}
-	write(filepath.Join(output, "verdicts.tsv"), []byte(table))
+	write(filepath.Join(output, "verdicts.tsv"), []byte(table.String()))
 	write(filepath.Join(output, "certificates.der"), bytes.Join(certificates, nil))
 	write(filepath.Join(output, "list.crl"), revocationList())
 }
