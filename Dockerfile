@@ -1,6 +1,6 @@
 # docker build -t "quoin:$(server/packaging/version)" .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends ca-certificates musl-tools \
       $([ "$(uname -m)" != x86_64 ] || echo libllvmlibc-19-dev) \

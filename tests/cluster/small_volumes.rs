@@ -16,7 +16,6 @@ use crate::space::{LIMIT, put_value};
 use crate::support::{incompressible, put, revision, server_behind};
 
 /// Gives a member a volume of 100 MiB; `None` if this system cannot make one.
-#[expect(clippy::print_stderr, reason = "a skipped test says so")]
 fn shrink(cluster: &mut Cluster, position: usize) -> Option<()> {
     const UNSHARE: &str = "unshare --map-root-user --mount";
     let probe = format!("{UNSHARE} mount -t tmpfs none /tmp");

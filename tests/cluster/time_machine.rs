@@ -103,7 +103,7 @@ async fn a_prefix_deleted_under_load_is_traced_and_comes_back_from_history_and_f
     let whole_at = marked_time(&ctl, "/app/09999").await;
     let writer = client.clone();
     let load = tokio::spawn(async move {
-        for count in 0.. {
+        for count in 0..=u32::MAX {
             let _ = writer.put(("/load", format!("{count}"))).await;
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -17,6 +17,9 @@ mod network;
 mod system;
 pub mod upgrade;
 
+// A dependency only for the features that it turns on.
+use quoin_features as _;
+
 pub use clients::{history, http, nested, workload};
 pub use error::{Error, Result};
 pub use network::{certificates, dns, mutual_tls, noise, one_name, wires};

@@ -67,7 +67,7 @@ impl<S: StateMachine> Timer<'_, S> {
     /// Campaigns whenever there is no leader, while this member's vote is `vote`.
     async fn watch(&mut self, vote: Vote, is_eager: bool) -> Infallible {
         let core = self.core;
-        let mut began = Some(Instant::now()).filter(|_| !is_eager);
+        let mut began = (!is_eager).then(Instant::now);
         loop {
             let delay = tokio::select! {
                 biased;

@@ -139,13 +139,13 @@ async fn run_session(
                 let watching = Box::pin(release::watch_standby(local));
                 tokio::select! {
                     biased;
-                    never = outbound::run(&guarding) => Ok(never),
-                    never = watching => Ok(never),
+                    never = outbound::run(&guarding) => never,
+                    never = watching => never,
                 }
             }
             Duty::Release => {
                 let show = || drop(work.send_replace(Work::Released(session.clone())));
-                Ok(release::run(&session, show).await)
+                release::run(&session, show).await
             }
         }
     };

@@ -41,8 +41,8 @@ pub(super) async fn pass(
 /// The mark grants nothing: `Context::admit` refuses every call for data until the member is ready.
 fn is_inspection(start: &[u8]) -> bool {
     if let Some([0, 0, length, SETTINGS, 0, 0, 0, 0, 0, rest @ ..]) = start.strip_prefix(PREFACE) {
-        let mut settings = rest.chunks_exact(6).take(usize::from(*length) / 6);
-        return settings.any(|it| {
+        let (settings, _) = rest.as_chunks::<6>();
+        return settings.iter().take(usize::from(*length) / 6).any(|it| {
             it[..2] == MAX_CONCURRENT_STREAMS && it[2..] == INSPECTION_SETTING.to_be_bytes()
         });
     }

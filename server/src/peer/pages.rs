@@ -109,7 +109,7 @@ mod tests {
 
     /// Answers with the number of the connection, and closes each after three requests.
     async fn serve(listener: TcpListener) {
-        for number in 1.. {
+        for number in 1..=u32::MAX {
             let mut lines = BufStream::new(listener.accept().await.unwrap().0).lines();
             let mut answered = 0;
             while answered < 3

@@ -48,7 +48,7 @@ impl Effect {
                 deleted,
                 ..
             } => {
-                effect.revision = Some(*revision).filter(|_| put + deleted > 0);
+                effect.revision = (put + deleted > 0).then_some(*revision);
                 effect.deleted = *deleted;
             }
             Outcome::LeaseRevoke { revision } => effect.revision = Some(*revision),

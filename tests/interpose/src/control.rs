@@ -66,7 +66,7 @@ impl Control {
     /// Whether a sync is to fail; one that fails once uses that up.
     pub(crate) fn takes_sync_failure(self) -> bool {
         let failure = self.word(word::SYNC_FAILURE);
-        let before = failure.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| match it {
+        let before = failure.try_update(Ordering::AcqRel, Ordering::Acquire, |it| match it {
             0 | 2 => None,
             1 => Some(0),
             3 => Some(1),
@@ -79,7 +79,7 @@ impl Control {
     pub(crate) fn take_space(self, wanted: u64) -> u64 {
         let space = self.word(word::SPACE_BYTES);
         let mut granted = wanted;
-        let taken = space.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+        let taken = space.try_update(Ordering::AcqRel, Ordering::Acquire, |left| {
             granted = wanted.min(left);
             (left != u64::MAX).then(|| left - granted)
         });
@@ -90,7 +90,7 @@ impl Control {
     pub(crate) fn end_call(self) {
         self.count(word::CALLS);
         let left = self.word(word::CALLS_LEFT);
-        let counted = left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+        let counted = left.try_update(Ordering::AcqRel, Ordering::Acquire, |left| {
             left.checked_sub(1)
         });
         if counted == Ok(1) {

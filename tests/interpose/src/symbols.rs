@@ -1,8 +1,8 @@
 //! Every symbol of libc that is replaced, and by what.
 //!
-//! All of them have the parameters of libc's own. Those with a variable number of
-//! arguments take the most there can be: the registers of the others hold anything and
-//! are not looked at.
+//! All of them have the parameters of libc's own. Except for `open`, those with a variable number
+//! of arguments take the most there can be: the registers of the others hold anything and are not
+//! looked at.
 
 use libc::{
     AT_FDCWD, c_char, c_int, c_long, c_uint, c_void, clockid_t, dev_t, iovec, mode_t, off_t,
@@ -27,8 +27,19 @@ macro_rules! symbols {
     };
 }
 
+/// The standard library calls this symbol, so rustc insists on libc's exact signature.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, mut rest: ...) -> c_int {
+    let creates = flags & libc::O_CREAT != 0 || flags & libc::O_TMPFILE == libc::O_TMPFILE;
+    // SAFETY: the caller keeps libc's contract, and so passes a mode if the call may create a file.
+    unsafe {
+        let mode = if creates { rest.next_arg() } else { 0 };
+        names::open(AT_FDCWD, path, flags, mode).into_int()
+    }
+}
+
 symbols! {
-    fn [open open64](path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
+    fn [open64](path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
         names::open(AT_FDCWD, path, flags, mode).into_int()
     }
     fn [openat openat64](at: c_int, path: *const c_char, flags: c_int, mode: mode_t) -> c_int {

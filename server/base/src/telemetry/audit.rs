@@ -232,11 +232,11 @@ fn append_to(path: &Path) -> io::Result<File> {
 
 /// Whether `path` is a regular file whose last byte is no line feed.
 fn ends_inside_line(path: &Path) -> io::Result<bool> {
-    let (metadata, mut last) = (fs::metadata(path)?, [b'\n']);
+    let (metadata, mut last) = (fs::metadata(path)?, *b"\n");
     if metadata.is_file() && metadata.len() > 0 {
         File::open(path)?.read_exact_at(&mut last, metadata.len() - 1)?;
     }
-    Ok(last != [b'\n'])
+    Ok(last != *b"\n")
 }
 
 #[cfg(test)]

@@ -114,8 +114,8 @@ impl<'a> Mirror<'a> {
         let (target, rows) = (view.position().revision, view.backend().rows(Table::Lease));
         // A view holds up compactions.
         let replayed = &self.guarding.session.replayed;
-        let view =
-            Some(view).filter(|_| replayed.lock().as_ref().is_some_and(|it| !it.is_closed()));
+        let is_replayed = replayed.lock().as_ref().is_some_and(|it| !it.is_closed());
+        let view = is_replayed.then_some(view);
         if self.revision < target {
             self.write_revisions(etcd, target).await?;
         }

@@ -47,7 +47,7 @@ impl Callers {
     }
 
     pub(super) fn handle_call(&mut self, caller: Caller, now: Instant) {
-        self.last = Some((caller, now)).filter(|_| !planted!("enrol-ignores-callers"));
+        self.last = (!planted!("enrol-ignores-callers")).then_some((caller, now));
     }
 
     pub(super) fn last(&self) -> Option<(Caller, Instant)> {

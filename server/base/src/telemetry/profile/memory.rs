@@ -67,8 +67,8 @@ fn kernel_figures(status: &str) -> Vec<(&'static str, u64)> {
 }
 
 fn allocator_figures() -> Option<AllocatorFigures> {
-    let json = mimalloc::MiMalloc::stats_json().ok()?;
-    serde_json::from_slice(json.to_bytes()).ok()
+    let json = mimalloc::stats_json()?;
+    serde_json::from_str(json.as_str()).ok()
 }
 
 /// Resident now, at most, of it heap and stacks, of it files; swapped out;

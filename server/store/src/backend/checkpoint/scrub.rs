@@ -145,7 +145,7 @@ impl Checkpointer {
                 self.shared.is_verified.store(true, Ordering::Relaxed);
                 let took = pass.began.elapsed();
                 tracing::info!(bytes = pass.bytes, ?took, "finished scrub: no damage found");
-                let pause = Some(interval).filter(|_| !self.scrub.is_hastened);
+                let pause = (!self.scrub.is_hastened).then_some(interval);
                 self.scrub.rest(pause.unwrap_or_default());
             }
             Ok(bytes) => {

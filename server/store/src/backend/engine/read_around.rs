@@ -36,7 +36,7 @@ impl ReadAround {
     }
 
     pub(super) fn note_hit(&self) {
-        if (self.hits_left).fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) == Ok(1) {
+        if (self.hits_left).try_update(Relaxed, Relaxed, |left| left.checked_sub(1)) == Ok(1) {
             self.misses.iter().for_each(|it| it.store(0, Relaxed));
         }
     }

@@ -46,7 +46,7 @@ struct Allowance(AtomicUsize);
 impl Allowance {
     fn take(&self, bytes: usize) -> bool {
         let order = Ordering::Relaxed;
-        (self.0.fetch_update(order, order, |left| {
+        (self.0.try_update(order, order, |left| {
             left.checked_sub(bytes.max(FETCH_BYTES_MIN))
         }))
         .is_ok()

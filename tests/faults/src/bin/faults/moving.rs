@@ -28,7 +28,6 @@ pub(crate) struct Move {
 }
 
 /// Prints the steps, each with its faults.
-#[expect(clippy::print_stdout, reason = "a command prints its results")]
 pub(crate) fn list() {
     println!("\ncases, named STEP:FAULT (faults move)");
     for cases in moving::all_cases().chunk_by(|one, next| one.point == next.point) {
@@ -40,7 +39,6 @@ pub(crate) fn list() {
 
 impl Move {
     /// Plays the cases; one that fails is an exit status.
-    #[expect(clippy::print_stdout, reason = "a command prints its results")]
     pub(crate) fn run(&self) -> Fallible<ExitCode> {
         let cases = self.cases()?;
         if !binaries::has_failpoints(&binaries::quoin()?) {

@@ -4,11 +4,6 @@
 //! becomes `$SLOW_SYNCS_PROGRAM`, with the same arguments and process id, so a harness can start
 //! it in place of a server. `$SLOW_SYNCS_MICROS` is the delay. Without a program, it syncs its
 //! working directory repeatedly and prints the median time in microseconds.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command prints its results"
-)]
 
 #[cfg(target_os = "linux")]
 mod seccomp;
