@@ -109,12 +109,21 @@ fn locate() -> Result<PathBuf> {
         return Ok(PathBuf::from(folder));
     }
     let executable = env::current_exe().map_err(Error::io("own executable"))?;
-    let mut folder = executable.parent().unwrap_or(Path::new("."));
-    if folder.ends_with("deps") {
-        folder = folder.parent().unwrap_or(folder);
-    }
+    let folder = profile_folder(&executable).ok_or_else(|| {
+        Error::Build(format!(
+            "{} is not in a target directory of cargo; set QUOIN_BIN_DIR to the folder of quoin",
+            executable.display()
+        ))
+    })?;
     with_progress(|| build(folder))?;
     Ok(folder.to_owned())
+}
+
+/// The output folder of the profile that built `executable`. Cargo keeps a lock file there, and
+/// promises nothing about how deep below it a test lies.
+fn profile_folder(executable: &Path) -> Option<&Path> {
+    let is_profile = |folder: &&Path| folder.join(".cargo-lock").exists();
+    executable.ancestors().find(is_profile)
 }
 
 /// Does `build` and says on stderr that it goes on: the first one takes minutes.
@@ -181,6 +190,15 @@ fn cargo(folder: &Path, arguments: &[&str], packages: &[&str]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_test_builds_into_the_folder_of_its_own_profile() {
+        let executable = env::current_exe().unwrap();
+        let folder = profile_folder(&executable).unwrap();
+        assert!(folder.join("build/quoin-tests").is_dir(), "{folder:?}");
+        let elsewhere = tempfile::tempdir().unwrap();
+        assert_eq!(profile_folder(&elsewhere.path().join("faults")), None);
+    }
 
     #[test]
     fn only_a_bare_name_is_looked_up() {
