@@ -422,8 +422,8 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 const SILENT_PAUSES: u64 = 100;
 const CLIENTS_WAIT: &str = "the limit of connections is reached, so new ones wait; find the client \
     with `ss -tn`, or raise the limit of open files";
-const PROBES_WAIT: &str = "all connections of the metrics port are in use, so probes wait; find the \
-    client that holds them with `ss -tn`";
+const PROBES_WAIT: &str = "all connections of the metrics port are in use, so probes wait; find \
+    the client that holds them with `ss -tn`";
 /// Connections at a time of a listener for metrics.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 /// Between signs of life on a silent connection. Source: Go's listeners, which etcd uses.

@@ -1,3 +1,5 @@
+//! Tests of the connection that calls to the source share.
+
 use std::io;
 
 use bytes::Bytes;
