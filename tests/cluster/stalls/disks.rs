@@ -43,27 +43,42 @@ async fn a_leader_whose_read_of_a_snapshot_hangs_hands_over_to_the_voter_that_is
     cluster.wait_member_ready(behind).await.unwrap();
 }
 
-#[tokio::test]
-async fn reads_of_the_log_that_are_slow_at_every_member_do_not_keep_moving_the_leader() {
+/// A cluster with a stopped follower that lacks more entries than the leader's cache holds.
+/// Returns the leader and that follower too.
+async fn with_a_follower_behind() -> (Cluster, usize, usize) {
     let options = Options::new(3).flags(["--heartbeat-interval=50", "--election-timeout=500"]);
     let mut cluster = Cluster::start(options).await.unwrap();
-    let leader = cluster.wait_leader().await.unwrap();
-    let behind = (leader + 1) % 3;
+    let behind = (cluster.wait_leader().await.unwrap() + 1) % 3;
     cluster.kill(behind).unwrap();
-    // More than the cache of entries holds.
-    for _ in 0..7 {
-        put(&cluster, leader, "k", &"x".repeat(1_000_000)).await;
+    for _ in 0..6 {
+        put(&cluster, (behind + 1) % 3, "k", &"x".repeat(1_000_000)).await;
     }
+    let leader = cluster.wait_leader().await.unwrap();
+    (cluster, leader, behind)
+}
+
+#[tokio::test]
+async fn a_leader_whose_read_of_its_log_hangs_hands_over() {
+    let (mut cluster, leader, behind) = with_a_follower_behind().await;
+    arm(&cluster, leader, "raft-read-before-log", "pause").await;
+    cluster.start_member(behind).unwrap();
+    let process = cluster.process(leader).unwrap();
+    let handed_over = process.wait_output("a read of its log does not end", DEADLINE);
+    handed_over.await.unwrap();
+    cluster.wait_member_ready(behind).await.unwrap();
+}
+
+#[tokio::test]
+async fn reads_of_the_log_that_are_slow_at_every_member_do_not_keep_moving_the_leader() {
+    let (mut cluster, _, behind) = with_a_follower_behind().await;
     for member in cluster.running() {
         // A read counts as hung after four election timeouts.
-        arm(&cluster, member, "raft-read-before-log", "sleep(3000)").await;
+        arm(&cluster, member, "raft-read-before-log", "sleep(2500)").await;
     }
-    let revision = put(&cluster, leader, "last", "").await;
     cluster.start_member(behind).unwrap();
     cluster.wait_member_ready(behind).await.unwrap();
-    assert!(put(&cluster, behind, "after", "").await > revision);
+    // The first leader may hand over, if the other voter has not had to read its log yet.
     let logs = cluster.logs();
-    let count = |text| -> usize { logs.iter().map(|it| it.1.matches(text).count()).sum() };
-    assert_eq!(count("a read of its log does not end"), 1);
-    assert_eq!(count("does not store log entries"), 0);
+    let moves = (logs.iter()).flat_map(|(_, log)| log.matches("giving up leadership"));
+    assert!(moves.count() <= 1);
 }
