@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use quoin_archive::{Error, Timeline};
 use quoin_base::error_chain::error_chain;
 use quoin_state::moving::StandbyRecord;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{notes::Standing, ownership, worker::Worker};
 
@@ -35,6 +35,9 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         {
             record.demand();
         }
+        let is_silent = record.is_silent(SILENCE_MAX);
+        // A fenced or deposed cluster's standby is silent because it has taken over.
+        let is_abandoned = is_silent && mark.takes_writes() && still_leads(worker).await;
         let update = move |worker: Worker| {
             // A promoted standby's source is its own primary.
             let is_inherited = match known_inherited {
@@ -45,7 +48,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             if mark.has_had_standby() || is_inherited == Some(true) {
                 let lag = worker.archive.figures.lock().lag;
                 let record = worker.member.moving.standby_record();
-                update(&timeline, record, mark.takes_writes(), lag)?;
+                update(&timeline, record, is_abandoned, lag)?;
             }
             Ok(is_inherited)
         };
@@ -60,6 +63,16 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             () = sleep(ownership::period(worker)) => {}
         }
     }
+}
+
+/// A standby calls only the current leader, so a former one would take it for silent.
+async fn still_leads(worker: &Worker) -> bool {
+    let member = &worker.member;
+    let is_current = matches!(
+        timeout(StandbyRecord::TIMEOUT, member.gate.pass()).await,
+        Ok(Ok(_))
+    );
+    is_current && member.leader.borrow().term == worker.term
 }
 
 /// Precedes a term's first survey, which can take long, so that a sound record is not reported
@@ -136,14 +149,12 @@ fn has_inherited(timeline: &Timeline) -> Result<bool, Error> {
 fn update(
     timeline: &Timeline,
     record: &StandbyRecord,
-    takes_writes: bool,
+    is_abandoned: bool,
     lag: Duration,
 ) -> Result<(), Error> {
     mend(timeline, record)?;
-    // A fenced or deposed cluster's standby is silent because it has taken over, and a silent one
-    // may have writes that a lagging archive lacks.
-    let is_newer_copy = takes_writes && lag < SILENCE_MAX / 2;
-    if is_newer_copy && record.expire(SILENCE_MAX) {
+    // A silent standby may have writes that a lagging archive lacks.
+    if is_abandoned && lag < SILENCE_MAX / 2 && record.expire(SILENCE_MAX) {
         if let Err(error) = timeline.delete_standby() {
             // A storage that refuses deletions is asked again only after another hour.
             record.demand();
@@ -184,8 +195,17 @@ mod tests {
             (400, "fence", true),
             (401, "backlog", true),
             (402, "", false),
+            (403, "announcement", true),
+            (470, "thaw", true),
+            (530, "", true),
+            (531, "", false),
         ] {
-            tokio::time::sleep_until(began + Duration::from_secs(60 * minute)).await;
+            let due = began + Duration::from_secs(60 * minute);
+            while event != "thaw" && tokio::time::Instant::now() < due {
+                record.is_silent(SILENCE_MAX);
+                sleep(Duration::from_secs(60)).await;
+            }
+            tokio::time::sleep_until(due).await;
             match event {
                 "announcement" => record.demand(),
                 "announcement in an outage" => {
@@ -200,7 +220,8 @@ mod tests {
                 _ => {}
             }
             let lag = Duration::from_secs(if event == "backlog" { 1800 } else { 1799 });
-            update(&timeline, &record, event != "fence", lag).unwrap();
+            let is_abandoned = record.is_silent(SILENCE_MAX) && event != "fence";
+            update(&timeline, &record, is_abandoned, lag).unwrap();
             assert_eq!(record.unrecorded(), None, "{minute}");
             assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");
             assert!(timeline.has_had_standby().unwrap());

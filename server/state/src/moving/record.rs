@@ -15,8 +15,10 @@ pub struct StandbyRecord(Mutex<Term>);
 #[derive(Debug, Default)]
 struct Term {
     state: State,
-    /// The last demand, or else the start of the term.
+    /// The last demand, the start of the term, or the end of the leader's last absence.
     needed_at: Option<Instant>,
+    /// When the leader last showed that it runs, by asking [`StandbyRecord::is_silent`].
+    listened_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,6 +51,9 @@ pub struct Recorder<'a>(&'a StandbyRecord);
 impl StandbyRecord {
     /// Enough for a few requests to a distant bucket.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// A leader that has not asked [`Self::is_silent`] for longer may have been frozen.
+    pub const ABSENCE_MAX: Duration = Duration::from_secs(300);
 
     /// Begins a term in which this member keeps the record.
     pub fn recorder(&self, has_had_standby: bool) -> Recorder<'_> {
@@ -111,16 +116,33 @@ impl StandbyRecord {
         };
     }
 
-    /// Whether the leader may delete the record, because nobody has demanded it for `silence`.
-    /// It counts as deleted from then on.
+    /// Whether the leader has listened for `silence`, and nobody has demanded the record. A frozen
+    /// leader hears no standby, so it counts anew after an absence.
+    pub fn is_silent(&self, silence: Duration) -> bool {
+        let (mut term, now) = (self.0.lock(), Instant::now());
+        let before = term.listened_at.replace(now);
+        if before.is_none_or(|at| now - at > Self::ABSENCE_MAX) {
+            term.needed_at = Some(now);
+        }
+        term.is_silent(silence)
+    }
+
+    /// Whether the leader may delete the record, because no standby has broken the `silence` that
+    /// [`Self::is_silent`] reported. It counts as deleted from then on.
     pub fn expire(&self, silence: Duration) -> bool {
         let mut term = self.0.lock();
-        let is_expired = matches!(term.state, State::Confirmed(None))
-            && term.needed_at.is_some_and(|at| at.elapsed() > silence);
+        let is_expired = term.is_silent(silence);
         if is_expired {
             term.state = State::Absent;
         }
         is_expired
+    }
+}
+
+impl Term {
+    fn is_silent(&self, silence: Duration) -> bool {
+        matches!(self.state, State::Confirmed(None))
+            && self.needed_at.is_some_and(|at| at.elapsed() > silence)
     }
 }
 
