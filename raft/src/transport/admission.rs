@@ -43,8 +43,8 @@ where
     }
 }
 
-/// Connections in their handshake or before their hello.
-const UNFINISHED_MAX: usize = 256;
+/// Peer connections in their handshake or before their hello. Each holds a file descriptor.
+pub const UNFINISHED_MAX: usize = 64;
 /// Pause after a failed accept (out of file descriptors).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 

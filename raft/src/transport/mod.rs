@@ -43,6 +43,7 @@ use std::io;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use admission::UNFINISHED_MAX;
 pub(crate) use callback::Callbacks;
 pub use early::{answer_during, callers_during};
 pub use handshake::refuse;

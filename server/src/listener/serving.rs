@@ -6,6 +6,7 @@
 //! the kernel's backlog then holds newcomers back. Connections that have not
 //! finished their handshake or sent their first bytes are evicted to make room.
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use quoin_base::{
     task_set::TaskSet,
     telemetry::metrics::{Metrics, SourceKind},
 };
-use quoin_raft::transport::{PendingHandshakes, Slot};
+use quoin_raft::transport::{PendingHandshakes, Slot, UNFINISHED_MAX};
 use quoin_tls::{Credentials, RefusalLog};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -67,6 +68,7 @@ pub(crate) type OpenPort = Box<dyn FnOnce() + Send + Sync>;
 pub struct Serving {
     tasks: TaskSet,
     limits: Limits,
+    metrics_limits: Limits,
     options: Options,
     tls: Option<Credentials>,
     refusals: RefusalLog,
@@ -81,18 +83,30 @@ struct Limits {
     pending: PendingHandshakes,
     /// Those in the lobby. They yield only to the limit of connections, so an inspection gets in.
     held: PendingHandshakes,
-    /// Logged when the limit of connections has held for a while.
-    warning: &'static str,
+    /// Whether open connections count as held too, and so yield to new ones at the limit.
+    evicts_open: bool,
 }
 
 impl Limits {
-    fn new(connections_max: usize, warning: &'static str) -> Self {
+    fn new(connections_max: usize) -> Self {
         Self {
             connections: Arc::new(Semaphore::new(connections_max)),
             pending: PendingHandshakes::new(PENDING_MAX),
             held: PendingHandshakes::new(usize::MAX),
-            warning,
+            evicts_open: false,
         }
+    }
+
+    /// Ends when an open connection has to make room for a new one.
+    async fn displaced(&self) {
+        if !self.evicts_open {
+            return pending().await;
+        }
+        self.held
+            .admit()
+            .await
+            .run(pending::<Result<(), ()>>())
+            .await;
     }
 
     /// Waits for room for one more connection, taking it from a stalled handshake if need be.
@@ -102,7 +116,10 @@ impl Limits {
         loop {
             pauses_count += 1;
             if pauses_count == SILENT_PAUSES {
-                tracing::warn!("{}", self.warning);
+                tracing::warn!(
+                    "the limit of connections is reached, so new ones wait; find the client with \
+                     `ss -tn`, or raise the limit of open files"
+                );
             }
             if self.connections.available_permits() == 0 {
                 self.pending.evict_oldest();
@@ -120,7 +137,12 @@ impl Serving {
     pub fn new(options: Options) -> Self {
         Self {
             tasks: TaskSet::new(),
-            limits: Limits::new(options.connections_max, CLIENTS_WAIT),
+            limits: Limits::new(options.connections_max),
+            // A scraper that leaks its connections must not keep a liveness probe out.
+            metrics_limits: Limits {
+                evicts_open: true,
+                ..Limits::new(METRICS_CONNECTIONS_MAX)
+            },
             options,
             tls: None,
             refusals: RefusalLog::new("client"),
@@ -237,7 +259,7 @@ impl Serving {
         bound.traffic = Traffic::Http;
         tracing::info!(address = bound.address(), "serving metrics");
         // Clients that take all their connections must not keep probes out.
-        let limits = Limits::new(METRICS_CONNECTIONS_MAX, PROBES_WAIT);
+        let limits = self.metrics_limits.clone();
         self.accept(bound, no_grpc, http, limits, BulkGate::new(1))
             .map(|ready| ready.cancel())
     }
@@ -349,6 +371,7 @@ impl<G: GrpcService> Accept<G> {
                     biased;
                     () = connection::serve(opened, priority, handlers, tasks) => {}
                     () = open.evicted.cancelled() => {}
+                    () = limits.displaced() => {}
                 }
             }
         });
@@ -410,21 +433,19 @@ fn connections_beside(files: usize) -> usize {
     (files - reserved).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
 }
 
-/// File descriptors kept for engines, segments, peers and metrics: without one a member
+/// File descriptors that clients do not get.
+const RESERVED_FILES: usize = OWN_FILES + UNFINISHED_MAX + METRICS_CONNECTIONS_MAX;
+/// File descriptors kept for engines, segments and peers: without one a member
 /// cannot go on. Of engines there may be three, of up to 82 files each (sled): the state, the
 /// one it moves to, and one that a reader still holds or that the leader sends.
-const RESERVED_FILES: usize = 320;
+const OWN_FILES: usize = 320;
 /// Connections that are in their handshake or have not sent their first bytes.
 const PENDING_MAX: usize = 1024;
 /// At the connection limit, the time between two looks for a connection to evict.
 const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 /// So many of those pass before a warning, which bounds its rate too.
 const SILENT_PAUSES: u64 = 100;
-const CLIENTS_WAIT: &str = "the limit of connections is reached, so new ones wait; find the client \
-    with `ss -tn`, or raise the limit of open files";
-const PROBES_WAIT: &str = "all connections of the metrics port are in use, so probes wait; find \
-    the client that holds them with `ss -tn`";
-/// Connections at a time of a listener for metrics.
+/// Connections at a time over all listeners for metrics.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 /// Between signs of life on a silent connection. Source: Go's listeners, which etcd uses.
 const KEEPALIVE_PAUSE: Duration = Duration::from_secs(30);
@@ -450,7 +471,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let _client = TcpStream::connect(address).await.unwrap();
-        let (places, acceptor) = (Limits::new(1, CLIENTS_WAIT), Acceptor::Tcp(listener));
+        let (places, acceptor) = (Limits::new(1), Acceptor::Tcp(listener));
         let (accepted, ..) = accept_one(&places, &acceptor).await.unwrap();
         let Accepted::Tcp(stream, _) = accepted else {
             panic!("accepted from another socket");
@@ -464,6 +485,10 @@ mod tests {
         for (files, engines_count) in [(200, 1), (256, 1), (1024, 3), (4096, 3)] {
             let left = files - connections_beside(files);
             assert!(left > engines_count * 82 + 60, "{left} of {files}");
+        }
+        for files in [1024, 4096] {
+            let connections = connections_beside(files) + UNFINISHED_MAX + METRICS_CONNECTIONS_MAX;
+            assert!(files - connections > 3 * 82 + 60, "with every port full");
         }
         assert_eq!(connections_beside(usize::MAX), CONNECTIONS_MAX);
     }

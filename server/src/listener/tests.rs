@@ -256,3 +256,26 @@ fn a_unix_socket_replaces_no_file_with_data() {
     assert!(Bound::bind(&url, Traffic::GrpcAndHttp, false).is_err());
     assert_eq!(std::fs::read(&file).unwrap(), b"data");
 }
+
+#[tokio::test]
+async fn idle_connections_to_the_metrics_port_make_room_for_a_probe() {
+    let url = Url::parse("http://127.0.0.1:0").unwrap();
+    let bound = Bound::bind(&url, Traffic::Http, false).unwrap();
+    let address = bound.address().parse().unwrap();
+    let serving = Serving::new(options(10));
+    serving.serve_http(bound, Arc::new(EchoHttp)).unwrap();
+    let leak_and_probe = async {
+        let mut leaked = Vec::new();
+        for _ in 0..80 {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            let request = b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n";
+            stream.write_all(request).await.unwrap();
+            assert_eq!(stream.read_u8().await.unwrap(), b'H');
+            leaked.push(stream);
+        }
+        http1(address, "/livez").await
+    };
+    // An idle connection would end by itself after two minutes.
+    let answer = tokio::time::timeout(Duration::from_secs(60), leak_and_probe).await;
+    assert_eq!(answer.unwrap(), "http /livez");
+}
