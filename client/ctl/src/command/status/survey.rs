@@ -63,8 +63,9 @@ impl Survey {
         member.listed.is_none() && self.voters().next().is_some()
     }
 
+    /// A leader whose disk hangs does not count: it can confirm a read while no write commits.
     pub(super) fn has_quorum(&self) -> bool {
-        self.answers().any(|it| it.has_quorum)
+        (self.members.iter()).any(|it| !self.is_stranger(it) && it.serves())
     }
 
     /// The member that knows best what concerns the whole cluster.

@@ -128,6 +128,18 @@ fn changed(change: impl FnOnce(&mut Answer)) -> Member {
 }
 
 #[test]
+fn a_read_that_only_a_leader_with_a_hung_disk_has_served_shows_no_quorum() {
+    let hung = changed(|it| it.links.get_or_insert_default().sync_micros = Some(u64::MAX));
+    let mut survey = Survey {
+        members: vec![hung, changed(|it| it.has_quorum = false)],
+        ..Survey::default()
+    };
+    assert!(!survey.has_quorum());
+    survey.members[1] = changed(|_| {});
+    assert!(survey.has_quorum());
+}
+
+#[test]
 fn two_quorums_of_one_cluster_are_a_split() {
     let splits = |other: Member| {
         inquiry::disagree([changed(|_| {}), other].iter().flat_map(|it| &it.answer))
