@@ -3,8 +3,8 @@
 //! Every other panic ends the process in the panic hook, which asks [`is_active`] first.
 
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::OnceLock;
+use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
+use std::sync::{Once, OnceLock};
 
 /// Runs before the process ends for a panic of a storage engine that was not contained.
 pub static ON_ENGINE_PANIC: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
@@ -18,6 +18,10 @@ thread_local! {
 /// # Errors
 /// The message of its panic.
 pub fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
+    static HOOK: Once = Once::new();
+    if !std::thread::panicking() {
+        HOOK.call_once(hide_from_hook);
+    }
     let was_active = IS_ACTIVE.replace(true);
     let result = catch_unwind(AssertUnwindSafe(read));
     IS_ACTIVE.set(was_active);
@@ -26,6 +30,16 @@ pub fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
         let text = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
         text.unwrap_or("no message").to_owned()
     })
+}
+
+/// A program without the server's hook would print a contained panic, and then its error.
+fn hide_from_hook() {
+    let report = take_hook();
+    set_hook(Box::new(move |info| {
+        if !is_active() {
+            report(info);
+        }
+    }));
 }
 
 /// Whether the current thread is inside [`run`].
