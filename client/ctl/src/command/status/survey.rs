@@ -63,9 +63,14 @@ impl Survey {
         member.listed.is_none() && self.voters().next().is_some()
     }
 
-    /// A leader whose disk hangs does not count: it can confirm a read while no write commits.
     pub(super) fn has_quorum(&self) -> bool {
-        (self.members.iter()).any(|it| !self.is_stranger(it) && it.serves())
+        // A voter whose disk hangs confirms reads while no write commits. Without a trial write,
+        // the others must be a majority by themselves.
+        let mut answers = self.voters().filter_map(|it| it.answer.as_ref());
+        let is_in_doubt = self.are_disks_untried
+            && answers.any(Answer::has_stalled_disk)
+            && self.voters().filter(|it| it.serves()).count() <= self.voters().count() / 2;
+        !is_in_doubt && self.answers().any(|it| it.has_quorum)
     }
 
     /// The member that knows best what concerns the whole cluster.

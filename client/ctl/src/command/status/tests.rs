@@ -128,14 +128,17 @@ fn changed(change: impl FnOnce(&mut Answer)) -> Member {
 }
 
 #[test]
-fn a_read_that_only_a_leader_with_a_hung_disk_has_served_shows_no_quorum() {
-    let hung = changed(|it| it.links.get_or_insert_default().sync_micros = Some(u64::MAX));
+fn a_quorum_that_needs_a_stalled_disk_counts_only_after_a_trial_write() {
+    let stalled = changed(|it| it.links.get_or_insert_default().sync_micros = Some(u64::MAX));
     let mut survey = Survey {
-        members: vec![hung, changed(|it| it.has_quorum = false)],
+        members: vec![stalled, changed(|_| {}), changed(|_| {})],
+        are_disks_untried: true,
         ..Survey::default()
     };
+    assert!(survey.has_quorum());
+    survey.members[2].answer = None;
     assert!(!survey.has_quorum());
-    survey.members[1] = changed(|_| {});
+    survey.are_disks_untried = false;
     assert!(survey.has_quorum());
 }
 
