@@ -80,7 +80,11 @@ pub(crate) async fn run(
     }
     let spool = match opened.filter(|_| session.phase() == MovePhase::Following) {
         Some(spool) => spool,
-        None => Box::pin(catch_up(session, &source, id, needs_snapshot)).await?,
+        None => tokio::select! {
+            biased;
+            spool = Box::pin(catch_up(session, &source, id, needs_snapshot)) => spool?,
+            never = announce_while_seeding(session, &source), if !source.is_etcd() => never,
+        },
     };
     let leases = Arc::new(LeaseOrder::new());
     let polls = source
@@ -154,6 +158,17 @@ async fn repeat_announcement(session: &Session, source: &Connection) -> Infallib
             announced_term = term;
         }
         sleep(TICK).await;
+    }
+}
+
+/// A snapshot can take longer than the hour after which the source forgets a silent standby.
+async fn announce_while_seeding(session: &Session, source: &Connection) -> ! {
+    loop {
+        sleep(ANNOUNCEMENT_PAUSE).await;
+        if matches!(session.phase(), MovePhase::Seeding | MovePhase::Following) {
+            // The download reports a source that fails.
+            let _ = session.announce(source).await;
+        }
     }
 }
 
