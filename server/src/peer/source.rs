@@ -144,7 +144,12 @@ impl Dial for SourceDialer {
 
 impl Wire for Connection {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>> {
-        let mut request = tonic::Request::new(stream::iter([Opaque(call.message)]));
+        // hyper polls a request's body only after h2 has queued its headers.
+        let message = stream::once(call.message).filter_map(|it| ready(it.map(Opaque)));
+        let mut request = tonic::Request::new(message);
+        if let Some(deadline) = call.deadline {
+            request.set_timeout(deadline);
+        }
         let metadata = request.metadata_mut();
         metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
         metadata.insert(

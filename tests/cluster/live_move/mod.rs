@@ -2,6 +2,7 @@
 
 mod etcd;
 mod fail_closed;
+mod late_writes;
 mod leases;
 mod manual;
 mod promotion;

@@ -13,8 +13,9 @@ use quoin_state::moving::{MoveMark, MoveStep};
 use tokio::time::{Instant, timeout};
 
 use super::last_shared::{self, OTHER_HISTORY, OTHER_USERS};
-use super::mirror::{Mirror, OUT_OF_TURN, Progress, settled_at};
+use super::mirror::{Mirror, OUT_OF_TURN, Progress};
 use super::window::{Guarding, Steering};
+use super::writes::settled_at;
 use super::{lookout, outlook, renewals::Renewals, strays};
 use crate::error::{Error, Result, within};
 use crate::member::{Concern, Local, TICK, step};

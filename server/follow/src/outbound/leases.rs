@@ -8,7 +8,7 @@ use quoin_state::apply::PLACEHOLDER_TTL;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{backlog::Revision, mirror::Mirror};
+use super::{backlog::Revision, mirror::Mirror, writes};
 use crate::error::Result;
 use crate::source::{Connection, path};
 
@@ -64,13 +64,14 @@ impl Mirror<'_> {
     async fn grant_all(&mut self, etcd: &Connection, wanted: &BTreeMap<i64, i64>) -> Result<()> {
         let stale = wanted.keys().copied().filter(|id| self.has_other_ttl(*id));
         self.revoke_unused(etcd, stale.collect()).await?;
-        let renewals = self.renewals;
+        let (session, renewals) = (&self.guarding.session, self.renewals);
         let mut missing = BTreeSet::from_iter(wanted.keys().copied());
         missing.retain(|id| renewals.ttl(*id).is_none());
         let grant = |id| async move {
             let (ttl, sent) = (wanted[&id], Instant::now());
             let request = pb::LeaseGrantRequest { id, ttl };
-            let reply: Result<pb::LeaseGrantResponse> = etcd.call(path::GRANT, &request).await;
+            let reply: Result<pb::LeaseGrantResponse> =
+                writes::call(session, etcd, path::GRANT, &request).await;
             match reply {
                 Err(error) if error.says("lease already exists") => renewals.insert(id, ttl, None),
                 reply => {
@@ -88,7 +89,7 @@ impl Mirror<'_> {
 
     /// Revokes those of `ids` that have no key in etcd.
     async fn revoke_unused(&mut self, etcd: &Connection, ids: Vec<i64>) -> Result<()> {
-        let renewals = self.renewals;
+        let (session, renewals) = (&self.guarding.session, self.renewals);
         let revoke = |id| async move {
             let request = pb::LeaseTimeToLiveRequest { id, keys: true };
             let lease: pb::LeaseTimeToLiveResponse =
@@ -97,10 +98,7 @@ impl Mirror<'_> {
                 return Ok(());
             }
             renewals.remove(id);
-            match etcd
-                .call(path::REVOKE, &pb::LeaseRevokeRequest { id })
-                .await
-            {
+            match writes::call(session, etcd, path::REVOKE, &pb::LeaseRevokeRequest { id }).await {
                 Err(error) if error.code() == Some(Code::NotFound) => Ok(()),
                 revoked => revoked.inspect_err(|_| renewals.insert(id, lease.granted_ttl, None)),
             }

@@ -7,7 +7,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use prost::Message;
 use quoin_failpoint::failpoint;
 use quoin_proto::{etcdserverpb as pb, quoinpb::LeaseRecord, raw};
@@ -19,11 +18,12 @@ use tonic::Code;
 use super::backlog::{self, Revision};
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, sent_bytes};
 use super::transaction::{self, BATCH_REVISIONS_MAX};
+use super::writes::{Writes, settled_at};
 use super::{renewals::Renewals, window::Guarding};
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK, step};
-use crate::source::{Connection, DELIVERY_TIMEOUT, census, path};
-use crate::{notes::Note, session::Session};
+use crate::notes::Note;
+use crate::source::{Connection, census, path};
 
 /// A long replay compacts etcd after so many bytes, because each compaction walks all its keys.
 const COMPACTION_BYTES: usize = 64 << 20;
@@ -172,6 +172,7 @@ impl<'a> Mirror<'a> {
         let (store, first) = (&self.guarding.session.store, self.revision);
         let mut room_bytes = self.room_bytes(etcd).await?;
         let (mut read, began) = (std::mem::take(&mut self.backlog), Instant::now());
+        let mut writes = Writes::new(&self.guarding.session, etcd, path::TXN);
         while self.revision < target && began.elapsed() < TICK && self.guarding.may_write() {
             read.retain(|it| it.number > self.revision);
             if read.is_empty() {
@@ -194,7 +195,9 @@ impl<'a> Mirror<'a> {
                 let link = self.guarding.session.link()?;
                 self.renewals.open_bypass(link, etcd).await;
             }
-            self.write_batch(etcd, batch).await?;
+            let later_count = (read.len() - batch.len()).min(self.batch_revisions_max);
+            self.write_batch(etcd, &mut writes, batch, later_count)
+                .await?;
             self.uncompacted_bytes += bytes;
         }
         if self.revision < target {
@@ -225,18 +228,23 @@ impl<'a> Mirror<'a> {
         room_below(etcd, quota).await
     }
 
-    async fn write_batch(&mut self, etcd: &Connection, batch: &[Revision]) -> Result<()> {
+    async fn write_batch(
+        &mut self,
+        etcd: &Connection,
+        writes: &mut Writes<'_>,
+        batch: &[Revision],
+        later_count: usize,
+    ) -> Result<()> {
         debug_assert_eq!(batch[0].number, self.revision + 1);
         self.unfence(etcd).await?;
         let request: Bytes = request_for(etcd, batch).await?.encode_to_vec().into();
+        let calls = writes.confirm(batch.len()).await?;
         step(|| {
             failpoint!("move-back-before-revision");
         })
         .await;
-        let limit = self.guarding.session.proposer.timeout();
-        let send = |_| etcd.call_encoded(path::TXN, request.clone(), limit);
         let (mut reached, began) = (self.revision, Instant::now());
-        let replies = join_all((0..batch.len()).map(send)).await;
+        let replies = writes.send(calls, &request, later_count).await;
         let delay = began.elapsed().saturating_sub(self.round_trip);
         self.window.adapt(sent_bytes(batch), delay);
         for reply in replies {
@@ -287,11 +295,6 @@ impl<'a> Mirror<'a> {
         self.compact_revision = self.compact_revision.max(revision);
         Ok(is_needed)
     }
-}
-
-/// When a call that was sent by now has been dropped, or applied by etcd.
-pub(super) fn settled_at(session: &Session) -> Instant {
-    Instant::now() + DELIVERY_TIMEOUT + session.proposer.timeout()
 }
 
 /// The bytes that etcd can add, with a margin below its `quota`.

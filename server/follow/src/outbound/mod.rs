@@ -13,6 +13,7 @@ mod renewals;
 mod strays;
 mod transaction;
 mod window;
+mod writes;
 
 pub(crate) use guard::{FENCE_UNCONFIRMED, closing, is_fence_unconfirmed, run};
 pub(crate) use outlook::Pace;

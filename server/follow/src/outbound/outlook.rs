@@ -75,7 +75,9 @@ impl Pace {
             bytes += sent_bytes(batch);
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
-            trips_count += 1 + (leases.len() - known_count).div_ceil(super::leases::CONCURRENCY);
+            // A grant is not prepared ahead, so it takes two.
+            trips_count +=
+                1 + 2 * (leases.len() - known_count).div_ceil(super::leases::CONCURRENCY);
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;

@@ -121,8 +121,8 @@ fn lacks(revisions: &[Revision]) -> (Vec<pb::Compare>, usize) {
     (are_absent(&revisions[0]), revisions.len())
 }
 
-/// Of a revision that only creates keys. This holds again once they are all deleted, so the mirror
-/// outwaits every copy that has no answer.
+/// Of a revision that only creates keys. This holds again once they are all deleted, so no copy may
+/// arrive late (`writes`).
 fn are_absent(revision: &Revision) -> Vec<pb::Compare> {
     let is_absent = |it| compare(it, CompareResult::Equal, TargetUnion::Version(0));
     revision

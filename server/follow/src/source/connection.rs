@@ -1,5 +1,6 @@
 //! A connection to one member of the source, which logs in again when its token has expired.
 
+use std::future::ready;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +20,7 @@ use super::{Congestion, calls::path};
 use crate::error::{Error, Result};
 
 /// Below the 7 s after which a member gives a client's call up.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each attempt with a wrong password costs the source a bcrypt hash.
 const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -223,7 +224,11 @@ impl Connection {
         next.ok_or(Error::TimedOut("the source's changes"))
     }
 
-    async fn timed<T>(&self, limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(super) async fn timed<T>(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let late = || self.failed(Status::unavailable(format!("no answer within {limit:?}")));
         let answer = self.congestion.wait(limit, std::pin::pin!(call)).await;
         answer.ok_or_else(late)?
@@ -238,12 +243,13 @@ impl Connection {
         let send = |token| {
             self.send(Call {
                 path,
-                message: message.clone(),
+                message: ready(Some(message.clone())).boxed(),
+                deadline: None,
                 token,
                 congestion: congestion.cloned(),
             })
         };
-        let token = self.account.token.lock().await.clone();
+        let token = self.token().await;
         match (send(token.clone()).await, &self.account.login) {
             (Err(Error::Denied { .. }), Some(login)) => {
                 send(self.log_in(login, token).await?).await
@@ -260,7 +266,11 @@ impl Connection {
         }
     }
 
-    async fn send(&self, call: Call) -> Result<(Bytes, Replies)> {
+    pub(super) async fn token(&self) -> Option<Arc<str>> {
+        self.account.token.lock().await.clone()
+    }
+
+    pub(super) async fn send(&self, call: Call) -> Result<(Bytes, Replies)> {
         let mut replies = self.wire.call(call).await.map_err(|error| match error {
             WireError::Status(status) => self.failed(status),
             WireError::Closed => {
@@ -324,7 +334,8 @@ impl Connection {
         };
         let call = Call {
             path: AUTHENTICATE,
-            message: request.encode_to_vec().into(),
+            message: ready(Some(request.encode_to_vec().into())).boxed(),
+            deadline: None,
             token: None,
             congestion: None,
         };

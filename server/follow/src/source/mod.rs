@@ -4,6 +4,7 @@ mod calls;
 mod congestion;
 mod connection;
 mod link;
+mod prepared;
 mod wire;
 
 mod auth;
@@ -19,6 +20,7 @@ pub use congestion::Congestion;
 pub(crate) use connection::Connection;
 pub use link::Source;
 pub(crate) use link::{Link, Prefer};
+pub(crate) use prepared::Prepared;
 pub(crate) use spool::Spool;
 pub use wire::{
     CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire,

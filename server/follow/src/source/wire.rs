@@ -62,8 +62,11 @@ pub type Replies = BoxStream<'static, Result<Bytes, Status>>;
 pub struct Call {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// The encoded request.
-    pub message: Bytes,
+    /// The encoded request, or `None` for a call that is given up. The transport must not ask for it
+    /// before the call's headers have their place ahead of any later call's.
+    pub message: BoxFuture<'static, Option<Bytes>>,
+    /// The source gives the call up so long after it has got the headers.
+    pub deadline: Option<Duration>,
     /// The auth token.
     pub token: Option<Arc<str>>,
     /// Of a stream: takes the count of its replies' bytes, if the transport has a bandwidth.

@@ -30,6 +30,8 @@ pub(super) struct Callee {
     pub(super) loses_next_fence_reply: Arc<AtomicBool>,
     /// The next transaction arrives after its caller has given up.
     pub(super) delays_next_txn: Arc<AtomicBool>,
+    /// The next snapshot takes 400 s.
+    pub(super) slows_next_snapshot: Arc<AtomicBool>,
     /// Calls fail, and streams end at their next reply.
     pub(super) is_cut_off: Arc<AtomicBool>,
 }
@@ -60,6 +62,7 @@ impl Wire for Link {
 
 impl Link {
     async fn answer(&self, call: Call) -> Result<Replies, Status> {
+        let message = call.message.await.ok_or(Status::cancelled("given up"))?;
         let is_cut_off = Arc::clone(&self.callee.is_cut_off);
         let is_up = move || !is_cut_off.load(Ordering::Relaxed);
         let member = self.callee.member.get().filter(|_| is_up());
@@ -67,14 +70,18 @@ impl Link {
         if self.callee.is_etcd && call.path.starts_with("/quoinapipb.") {
             return Err(Status::unimplemented("unknown service"));
         }
-        let (text, is_fence) = describe(&call).unzip();
+        let (text, is_fence) = describe(call.path, &message).unzip();
         if let Some(text) = text {
             self.trace.note(format!("{}: {text}", self.label));
         }
         if call.path.ends_with("/Snapshot") {
-            return Ok(snapshot(member));
+            let is_slow = self
+                .callee
+                .slows_next_snapshot
+                .swap(false, Ordering::Relaxed);
+            return Ok(snapshot(member, if is_slow { 400 } else { 0 }));
         }
-        let (client, request) = (member.client(None), Opaque(call.message));
+        let (client, request) = (member.client(None), Opaque(message));
         let delays = &self.callee.delays_next_txn;
         if call.path.ends_with("/Txn") && delays.swap(false, Ordering::Relaxed) {
             let (trace, label) = (self.trace.clone(), self.label.clone());
@@ -97,15 +104,15 @@ impl Link {
 }
 
 /// A call that is no poll, in words, and whether it raises a fence.
-fn describe(call: &Call) -> Option<(String, bool)> {
-    match call.path.rsplit('/').next()? {
-        "Alarm" => match AlarmRequest::decode(&*call.message).unwrap().action() {
+fn describe(path: &str, message: &[u8]) -> Option<(String, bool)> {
+    match path.rsplit('/').next()? {
+        "Alarm" => match AlarmRequest::decode(message).unwrap().action() {
             AlarmAction::Get => None,
             AlarmAction::Activate => Some(("raise the fence".to_owned(), true)),
             AlarmAction::Deactivate => Some(("lift the fence".to_owned(), false)),
         },
         "Announce" => {
-            let phase = AnnounceRequest::decode(&*call.message).unwrap().phase();
+            let phase = AnnounceRequest::decode(message).unwrap().phase();
             Some((format!("Announce {phase:?}"), phase == MovePhase::Cutting))
         }
         name @ ("Snapshot" | "HashKV" | "Put" | "Txn" | "DeleteRange" | "Compact" | "Check") => {
@@ -116,13 +123,25 @@ fn describe(call: &Call) -> Option<(String, bool)> {
 }
 
 /// Stands in for the real handler, whose thread the paused clock would not wait for.
-fn snapshot(member: &SimulatedMember) -> Replies {
+fn snapshot(member: &SimulatedMember, seconds: usize) -> Replies {
     let mut file = Vec::new();
     let export = Export::new(member.store().read(), Vec::new());
     export.save(&mut file).unwrap();
-    let whole = SnapshotResponse {
-        blob: file.into(),
-        ..SnapshotResponse::default()
+    let piece = |index: usize| {
+        let [from, to] = [index, index + 1].map(|it| file.len() * it / (seconds + 1));
+        SnapshotResponse {
+            blob: Bytes::copy_from_slice(&file[from..to]),
+            ..SnapshotResponse::default()
+        }
     };
-    stream::iter([Ok(whole.encode_to_vec().into())]).boxed()
+    let send = async |(index, piece): (usize, SnapshotResponse)| {
+        if index > 0 {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+        Ok(piece.encode_to_vec().into())
+    };
+    stream::iter(Vec::from_iter((0..=seconds).map(piece)))
+        .enumerate()
+        .then(send)
+        .boxed()
 }

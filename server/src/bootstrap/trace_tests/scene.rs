@@ -70,6 +70,10 @@ impl Scene {
                     .delays_next_txn
                     .store(true, Ordering::Relaxed);
             }
+            ["slow-next-snapshot", name] => {
+                let slows = &self.clusters[name].slows_next_snapshot;
+                slows.store(true, Ordering::Relaxed);
+            }
             ["link-to", name, state @ ("down" | "up")] => {
                 self.clusters[name]
                     .is_cut_off

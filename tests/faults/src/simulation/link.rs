@@ -185,8 +185,13 @@ impl Wire for Connection {
             if self.is_broken.load(Ordering::Relaxed) || self.member.strong_count() == 0 {
                 return Err(WireError::Closed);
             }
+            let to_expiry =
+                |deadline: Duration| self.link.record.now() + deadline.as_millis() as u64;
+            let expiry = call.deadline.map_or(u64::MAX, to_expiry);
+            let message = call.message.await.ok_or(WireError::Closed)?;
             let (sender, replies) = mpsc::channel(WINDOW);
-            self.runtime.spawn(self.clone().serve(call, sender));
+            self.runtime
+                .spawn(self.clone().serve(call.path, message, expiry, sender));
             let replies = stream::try_unfold(replies, |mut replies| async move {
                 let reply = replies.recv().await.ok_or_else(reset)?;
                 Ok(reply.transpose()?.map(|reply| (reply, replies)))
@@ -197,22 +202,32 @@ impl Wire for Connection {
 }
 
 impl Connection {
-    /// `None` if the connection broke, or the caller left.
-    async fn serve(self, call: Call, sender: mpsc::Sender<Reply>) -> Option<()> {
+    /// `None` if the connection broke, or the caller left. A message that arrives after `expiry`, in
+    /// milliseconds, is refused.
+    async fn serve(
+        self,
+        path: &'static str,
+        message: Bytes,
+        expiry: u64,
+        sender: mpsc::Sender<Reply>,
+    ) -> Option<()> {
         let sent = self.link.record.now();
         self.travel().await?;
-        let (record, message) = (&self.link.record, &call.message);
-        record.note("link-call", &[self.id, crc32fast::hash(message).into()]);
+        let record = &self.link.record;
+        record.note("link-call", &[self.id, crc32fast::hash(&message).into()]);
         record.tell(|| {
             format!(
                 "{} of {sent} ms: {:?}",
-                call.path,
+                path,
                 message.slice(..message.len().min(40))
             )
         });
-        let is_stream = call.path.ends_with("/Feed") || call.path.ends_with("/Watch");
-        let is_ttl = call.path.ends_with("/LeaseTimeToLive");
-        let replies = self.answer(call).await;
+        let is_stream = path.ends_with("/Feed") || path.ends_with("/Watch");
+        let is_ttl = path.ends_with("/LeaseTimeToLive");
+        let replies = match record.now() > expiry {
+            true => Err(Status::deadline_exceeded("context deadline exceeded")),
+            false => self.answer(path, message).await,
+        };
         if is_ttl {
             self.link.delay_ttl().await;
         }
@@ -245,21 +260,21 @@ impl Connection {
         arrived
     }
 
-    async fn answer(&self, call: Call) -> Result<Replies, Status> {
+    async fn answer(&self, path: &'static str, message: Bytes) -> Result<Replies, Status> {
         let member = self.member.upgrade().ok_or_else(reset)?;
-        if self.link.is_to_etcd && call.path.starts_with("/quoinapipb.") {
+        if self.link.is_to_etcd && path.starts_with("/quoinapipb.") {
             return Err(Status::unimplemented("unknown service"));
         }
-        if call.path == "/etcdserverpb.Maintenance/Snapshot" {
+        if path == "/etcdserverpb.Maintenance/Snapshot" {
             return snapshot(&member);
         }
-        if self.link.is_to_etcd && call.path.ends_with("/MoveLeader") {
+        if self.link.is_to_etcd && path.ends_with("/MoveLeader") {
             for host in self.hosts.all() {
                 host.member.forget_lease_checkpoints();
             }
         }
-        let (client, request) = (member.client(Some("root")), Opaque(call.message));
-        let replies = client.stream(call.path, stream::iter([request])).await?;
+        let (client, request) = (member.client(Some("root")), Opaque(message));
+        let replies = client.stream(path, stream::iter([request])).await?;
         Ok(replies.map_ok(|Opaque(reply)| reply).boxed())
     }
 }

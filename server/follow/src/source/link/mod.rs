@@ -147,6 +147,17 @@ impl Link {
 
     /// The connection for short calls.
     pub(crate) async fn shared(&self) -> Result<Arc<Connection>> {
+        self.shared_after(REDIAL_PAUSE).await
+    }
+
+    /// The same for an operator's command, which may follow the source's restart at once. It does
+    /// not fail for a dial that began before it.
+    pub(crate) async fn shared_now(&self) -> Result<Arc<Connection>> {
+        self.shared_after(Duration::ZERO).await
+    }
+
+    /// Dials again only `pause` after a failed dial.
+    async fn shared_after(&self, pause: Duration) -> Result<Arc<Connection>> {
         let mut shared = self.shared.lock().await;
         let avoided_id = self.avoided_id();
         match &*shared {
@@ -158,7 +169,7 @@ impl Link {
             Shared::Open(open, _) if !open.is_broken() && self.is_source(open) => {
                 return Ok(Arc::clone(open));
             }
-            Shared::Failed(at, reason) if at.elapsed() < REDIAL_PAUSE => {
+            Shared::Failed(at, reason) if at.elapsed() < pause => {
                 return Err(Error::Unreachable(reason.clone()));
             }
             _ => {}
@@ -171,17 +182,6 @@ impl Link {
             Err(_) => Shared::None,
         };
         opened
-    }
-
-    /// The same for an operator's command, which may follow the source's restart at once. It does
-    /// not fail for a dial that began before it.
-    pub(crate) async fn shared_now(&self) -> Result<Arc<Connection>> {
-        let mut shared = self.shared.lock().await;
-        if let Shared::Failed(..) = *shared {
-            *shared = Shared::None;
-        }
-        drop(shared);
-        self.shared().await
     }
 
     /// Refuses a split source while this cluster follows, so that all its connections lead to one

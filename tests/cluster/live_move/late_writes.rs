@@ -1,0 +1,84 @@
+//! A write of a rollback reaches etcd long after its leader has been replaced.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{self, as_etcd};
+use quoin_tests::wait;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, tcp::OwnedWriteHalf};
+
+use super::support::{assert_same, ctl, force};
+use crate::support::{CALM, get, put};
+
+const KEY: &str = "created-and-deleted";
+
+/// What a frozen sender's system still has to send, and where to.
+type Held = Arc<Mutex<Option<(Vec<u8>, OwnedWriteHalf)>>>;
+
+/// Passes connections on to `port`. The first one that carries [`KEY`] stops there, and stays open.
+async fn relay(listener: TcpListener, port: u16, held: Held) {
+    loop {
+        let (mut from_caller, mut to_caller) = listener.accept().await.unwrap().0.into_split();
+        let etcd = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let ((mut from_etcd, mut to_etcd), held) = (etcd.into_split(), Arc::clone(&held));
+        tokio::spawn(async move {
+            let _ = tokio::io::copy(&mut from_etcd, &mut to_caller).await;
+            tokio::io::copy(&mut from_etcd, &mut tokio::io::sink()).await
+        });
+        tokio::spawn(async move {
+            let mut bytes = Vec::with_capacity(1 << 16);
+            while from_caller.read_buf(&mut bytes).await? > 0 {
+                if memchr::memmem::find(&bytes, KEY.as_bytes()).is_some() && held.lock().is_none() {
+                    *held.lock() = Some((bytes, to_etcd));
+                    return std::future::pending().await;
+                }
+                to_etcd.write_all(&bytes).await?;
+                bytes.clear();
+            }
+            std::io::Result::Ok(())
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn etcd_refuses_a_former_leaders_write_after_its_key_was_deleted() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    put(&etcd, 0, "old", "1").await;
+    let (listener, held) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        Held::default(),
+    );
+    let urls = [format!("http://{}", listener.local_addr().unwrap())];
+    let port = etcd.member(0).unwrap().client_port;
+    tokio::spawn(relay(listener, port, Arc::clone(&held)));
+    let follower = moving::start_follower(Options::new(1).flags(CALM), &urls);
+    let mut quoin = follower.await.unwrap();
+    force(&quoin, Verb::Cut).await;
+    put(&quoin, 0, KEY, "v").await;
+
+    let is_held = wait::until("the write", moving::DEADLINE, async || {
+        held.lock().as_ref().map(drop).ok_or("not sent")
+    });
+    tokio::select! {
+        () = force(&quoin, Verb::Back) => panic!("the rollback has ended without its write"),
+        is_held = is_held => is_held.unwrap(),
+    }
+    quoin.kill(0).unwrap();
+    quoin.start_member(0).unwrap();
+    quoin.wait_member_ready(0).await.unwrap();
+    force(&quoin, Verb::Back).await;
+    assert_eq!(ctl(&etcd, &format!("del {KEY}")).unwrap(), "1");
+
+    let deleted = put(&etcd, 0, "old", "2").await;
+    let (bytes, mut to_etcd) = held.lock().take().unwrap();
+    to_etcd.write_all(&bytes).await.unwrap();
+    // Nothing shows a refused message, so these give a taken one the time to commit.
+    for count in 1..=20 {
+        assert_eq!(put(&etcd, 0, "old", "3").await, deleted + count);
+    }
+    assert_eq!(get(&etcd, 0, KEY).await, None);
+    assert_same(&etcd, &quoin).await;
+}
