@@ -10,6 +10,8 @@ use quoin_tests::{
 
 use crate::support::{get, put};
 
+const METADATA: &str = "member/backend/state-1/metadata";
+
 /// A member that has made a checkpoint, and has seen the files of that since its start.
 async fn member(engine: &str) -> Cluster {
     let flags = [format!("--backend-engine={engine}")];
@@ -45,6 +47,18 @@ fn delete_segments(directory: &Path) {
     segments.for_each(|path| fs::remove_file(path).unwrap());
 }
 
+fn delete_named(directory: &Path, prefix: &str) {
+    let is_named = |path: &PathBuf| {
+        path.file_name()
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .starts_with(prefix)
+    };
+    let files = files_under(directory).into_iter().filter(is_named);
+    files.for_each(|path| fs::remove_file(path).unwrap());
+}
+
 /// Puts a copy in the place of each file, so that no name is ever missing.
 fn replace_files(directory: &Path) {
     for path in files_under(directory) {
@@ -56,7 +70,7 @@ fn replace_files(directory: &Path) {
 
 #[tokio::test]
 async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
-    let cases: [(_, _, fn(&Path)); 7] = [
+    let cases: [(_, _, fn(&Path)); 9] = [
         ("redb", "", delete),
         ("redb", "member/wal", delete),
         ("redb", "member/wal", delete_segments),
@@ -64,6 +78,8 @@ async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
         ("redb", "member/backend", delete),
         ("redb", "member/backend", replace_files),
         ("sled", "member/backend/state-1/slabs", delete),
+        ("sled", METADATA, |it| delete_named(it, "log_")),
+        ("sled", METADATA, |it| delete_named(it, "snapshot_")),
     ];
     let run = async |(engine, part, harm): (&str, &str, fn(&Path))| {
         let mut cluster = member(engine).await;

@@ -96,13 +96,14 @@ impl FileCheck {
             .find(is_gone)
             .map(|(path, _)| path.clone());
         gone.or(is_replaced.then(|| root.to_owned()))
+            .or_else(|| cold?.engine().ok()?.displaced_file())
     }
 }
 
 /// Adds `directory` and all below it.
 fn list(directory: &Path, paths: &mut Vec<(PathBuf, Option<u64>)>) -> io::Result<()> {
     paths.push((directory.to_owned(), None));
-    // sled replaces the files in there as it goes.
+    // sled replaces the files in there as it goes, and so watches them itself.
     if directory.ends_with("metadata") {
         return Ok(());
     }

@@ -216,6 +216,12 @@ pub(crate) trait Engine: Debug + Send + Sync {
     /// Gives free space back to the system; may stall reads.
     fn reclaim(&self) -> Result<(), Error>;
 
+    /// A file that is gone or is another one, among those that the engine itself replaces as it
+    /// goes. `FileCheck` watches the others. Blocks.
+    fn displaced_file(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Makes the next reads go to the disk, for engines without `OpenEngine::open_uncached`.
     /// Called by the writing thread between two commits; may stall reads.
     fn drop_caches(&self) -> Result<(), Error> {

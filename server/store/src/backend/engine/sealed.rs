@@ -178,6 +178,10 @@ impl Engine for SealedEngine {
         self.inner.may_lack_allocator_state()
     }
 
+    fn displaced_file(&self) -> Option<PathBuf> {
+        self.inner.displaced_file()
+    }
+
     fn drop_caches(&self) -> Result<(), Error> {
         self.inner.drop_caches()
     }

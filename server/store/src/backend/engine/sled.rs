@@ -103,6 +103,7 @@ struct SledEngine {
 struct Handles {
     idle: Mutex<Vec<Db>>,
     original: Mutex<Db>,
+    metadata: Mutex<sled_metadata::FileWatch>,
     /// Last, so that it is dropped after the database.
     pinned: PinnedDirectory,
 }
@@ -137,6 +138,7 @@ impl Handles {
         Ok(Self {
             idle: Mutex::default(),
             original: Mutex::new(database),
+            metadata: Mutex::default(),
             pinned,
         })
     }
@@ -331,6 +333,13 @@ impl Engine for SledEngine {
         // lets it move what the first one freed.
         self.with_writer("flush", |database| database.flush().map(drop))?;
         self.recycle()
+    }
+
+    fn displaced_file(&self) -> Option<PathBuf> {
+        // During a recycle, sled's files are incomplete for a moment.
+        let handles = self.handles.try_read()?;
+        let mut watch = handles.as_ref()?.metadata.lock();
+        watch.displaced(&self.directory.join("metadata"))
     }
 
     fn drop_caches(&self) -> Result<(), Error> {

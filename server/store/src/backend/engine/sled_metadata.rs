@@ -1,18 +1,20 @@
-//! What sled does not look after in the files of its metadata, done before each opening.
+//! What sled does not look after in the files of its metadata.
 //!
 //! Format as written by sled 1.0 alpha 124: snapshots `snapshot_N`, and the logs `log_M`
 //! that lead on from the newest, N and M in hexadecimal. A log is a row of frames, one for
 //! each flush: six bytes for the length of its content, two of a checksum of these, the
 //! content, and four of a checksum of all that.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::path::Path;
+use std::os::unix::fs::DirEntryExt as _;
+use std::path::{Path, PathBuf};
 
 use crate::backend::error::Error;
 
-/// Refuses logs with damage anywhere but in their last frame.
+/// Refuses logs that follow a missing file, or have damage anywhere but in their last frame.
 ///
 /// sled takes the first frame that it cannot read for the one that a crash cut short, and
 /// forgets those behind it. With what they said missing it then looks for rows where others
@@ -22,21 +24,66 @@ use crate::backend::error::Error;
 ///
 /// A log is damaged, or cannot be read.
 pub(super) fn check_logs(metadata: &Path) -> Result<(), Error> {
-    for name in names(metadata).map_err(Error::io("list", metadata))? {
-        let path = metadata.join(&name);
+    let files = list(metadata).map_err(Error::io("list", metadata))?;
+    let corrupt = |name: &str, reason: &str| Error::Corrupt {
+        path: metadata.to_owned(),
+        table: "metadata",
+        key: name.to_owned(),
+        reason: reason.to_owned(),
+    };
+    if let Some(name) = missing_before_logs(&files) {
+        return Err(corrupt(&name, "the file is missing"));
+    }
+    for name in files.keys() {
+        let path = metadata.join(name);
         let name = name.to_string_lossy();
-        if name.starts_with("log_")
-            && is_damaged(&fs::read(&path).map_err(Error::io("read", &path))?)
+        if name.starts_with(LOG) && is_damaged(&fs::read(&path).map_err(Error::io("read", &path))?)
         {
-            return Err(Error::Corrupt {
-                path: metadata.to_owned(),
-                table: "metadata",
-                key: name.into_owned(),
-                reason: "bytes within it have changed".to_owned(),
-            });
+            return Err(corrupt(&name, "bytes within it have changed"));
         }
     }
     Ok(())
+}
+
+/// The inode of each file.
+type Files = BTreeMap<OsString, u64>;
+
+/// Notices that an open database has lost a file of its metadata.
+#[derive(Debug, Default)]
+pub(super) struct FileWatch(Files);
+
+impl FileWatch {
+    /// A file that was deleted, moved or replaced since the opening. sled begins the next log
+    /// before it merges the last one, names a snapshot before it deletes what that holds, and uses
+    /// no name twice. Blocks.
+    pub(super) fn displaced(&mut self, metadata: &Path) -> Option<PathBuf> {
+        // Without a free descriptor the listing fails, and the next check repeats it.
+        let files = list(metadata).ok()?;
+        let is_other =
+            |(name, inode): &(&OsString, &u64)| self.0.get(*name).is_some_and(|it| it != *inode);
+        if let Some((name, _)) = files.iter().find(is_other) {
+            return Some(metadata.join(name));
+        }
+        let missing = missing_before_logs(&files).or_else(|| match newest(&files, SNAPSHOT) {
+            Some(snapshot) => (newest(&files, LOG) <= Some(snapshot)).then(|| log_after(snapshot)),
+            None => Some(format!("{SNAPSHOT}*")),
+        });
+        self.0 = files;
+        // A listing is not atomic, so only an equal second one shows that sled was not renaming.
+        let missing = missing.filter(|_| list(metadata).is_ok_and(|again| again == self.0))?;
+        Some(metadata.join(missing))
+    }
+}
+
+/// The name of a file without which the newest log makes no sense.
+fn missing_before_logs(files: &Files) -> Option<String> {
+    let last = newest(files, LOG)?;
+    let Some(snapshot) = newest(files, SNAPSHOT) else {
+        return Some(format!("{SNAPSHOT}*"));
+    };
+    (snapshot..last)
+        .map(log_after)
+        .find(|name| !files.contains_key(OsStr::new(name)))
 }
 
 /// Whether a whole frame lies behind something that is none.
@@ -72,32 +119,43 @@ fn behind_frame(bytes: &[u8]) -> Option<&[u8]> {
 /// as the old one, and the one after it has lost the database. An empty log is enough to
 /// give the new snapshot a name of its own.
 pub(super) fn follow_snapshot(metadata: &Path) -> std::io::Result<()> {
-    let numbers = names(metadata)?.into_iter();
-    let newest = numbers.filter_map(|name| snapshot_number(&name)).max();
-    let Some(next) = newest.and_then(|newest| newest.checked_add(1)) else {
+    let Some(snapshot) = newest(&list(metadata)?, SNAPSHOT) else {
         return Ok(());
     };
     // Not truncated: usually it is there, and holds the last flushes.
     let log = File::options()
         .create(true)
         .append(true)
-        .open(metadata.join(format!("log_{next:016x}")));
+        .open(metadata.join(log_after(snapshot)));
     log.map(drop)
 }
 
-/// The names of all files; none where there is no database yet.
-fn names(metadata: &Path) -> std::io::Result<Vec<OsString>> {
-    match fs::read_dir(metadata) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed?.map(|entry| Ok(entry?.file_name())).collect(),
-    }
+/// The snapshots and logs, without unfinished ones; none where there is no database yet.
+fn list(metadata: &Path) -> std::io::Result<Files> {
+    let mut files: Files = match fs::read_dir(metadata) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Files::new(),
+        listed => listed?
+            .map(|entry| entry.map(|it| (it.file_name(), it.ino())))
+            .collect::<Result<_, _>>()?,
+    };
+    files.retain(|name, _| number(name, LOG).or(number(name, SNAPSHOT)).is_some());
+    Ok(files)
 }
 
-/// The number of a snapshot of sled's metadata; `None` for other files and unfinished ones.
-fn snapshot_number(name: &OsStr) -> Option<u64> {
-    let number = name.to_str()?.strip_prefix("snapshot_")?;
-    u64::from_str_radix(number, 16).ok()
+fn newest(files: &Files, prefix: &str) -> Option<u64> {
+    files.keys().filter_map(|name| number(name, prefix)).max()
 }
+
+fn number(name: &OsStr, prefix: &str) -> Option<u64> {
+    u64::from_str_radix(name.to_str()?.strip_prefix(prefix)?, 16).ok()
+}
+
+fn log_after(number: u64) -> String {
+    format!("{LOG}{:016x}", number.saturating_add(1))
+}
+
+const SNAPSHOT: &str = "snapshot_";
+const LOG: &str = "log_";
 
 #[cfg(test)]
 mod tests {
@@ -124,5 +182,39 @@ mod tests {
         }
         let torn = [&log[..last + 20], &[0; 500]].concat();
         assert!(!is_damaged(&torn));
+    }
+
+    #[test]
+    fn a_missing_file_is_named_but_no_step_of_a_merge() {
+        // The files; what an open database lacks; whether an opening refuses them too.
+        for (names, missing, is_refused) in [
+            ("snapshot_4 log_5", "", false),
+            ("snapshot_4 log_5 log_6 snapshot_5.tmp", "", false),
+            ("snapshot_4 snapshot_5 log_5 log_6", "", false),
+            ("snapshot_4 snapshot_5 log_6", "", false),
+            ("snapshot_4 log_6", "log_5", true),
+            ("log_5 snapshot_5.tmp", "snapshot_*", true),
+            // A crash in an opening leaves these.
+            ("snapshot_5 log_5", "log_6", false),
+            ("", "snapshot_*", false),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let path = |name: &str| {
+                let width = if name.ends_with('*') { 0 } else { 15 };
+                folder
+                    .path()
+                    .join(name.replace('_', &format!("_{}", "0".repeat(width))))
+            };
+            for name in names.split_whitespace() {
+                fs::write(path(name), "").unwrap();
+            }
+            let expected = (!missing.is_empty()).then(|| path(missing));
+            assert_eq!(
+                FileWatch::default().displaced(folder.path()),
+                expected,
+                "{names}"
+            );
+            assert_eq!(check_logs(folder.path()).is_err(), is_refused, "{names}");
+        }
     }
 }
