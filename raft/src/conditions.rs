@@ -69,6 +69,8 @@ pub(crate) struct Conditions {
 pub(crate) struct OwnDelays {
     pub(crate) present: Duration,
     pub(crate) recent_max: Duration,
+    /// See `Core::quorum_sync_time`.
+    pub(crate) quorum_sync: Duration,
 }
 
 #[derive(Debug, Default)]

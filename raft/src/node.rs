@@ -341,6 +341,11 @@ impl Node {
         leader.is_some_and(|id| shared.conditions.refuses_proposals(id))
     }
 
+    /// The sync time of the slowest disk that every quorum of answering voters needs; cheap.
+    pub fn quorum_sync_time(&self) -> Duration {
+        self.inner.shared.conditions.own.lock().quorum_sync
+    }
+
     /// The round trip to the farthest voter plus one sync, both without queueing; cheap.
     pub fn commit_delay(&self) -> Duration {
         self.inner.shared.conditions.delay()

@@ -44,10 +44,12 @@ impl Meter {
         self.recent.truncate(RECENT_LOOKS - 1);
         let background = server.background.max(core.log_store.reading_for());
         self.recent.push_front(present.max(background));
-        *core.shared.conditions.own.lock() = OwnDelays {
+        let delays = OwnDelays {
             present,
+            quorum_sync: core.quorum_sync_time(),
             recent_max: self.recent.iter().copied().max().unwrap_or_default(),
         };
+        *core.shared.conditions.own.lock() = delays;
         present
     }
 

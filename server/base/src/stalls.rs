@@ -29,7 +29,7 @@ impl Part {
     }
 
     /// Longer than any step that the part makes when it is only slow.
-    fn stall_max(self) -> Duration {
+    pub fn stall_max(self) -> Duration {
         Duration::from_secs(match self {
             Self::Rpc | Self::Raft => 10,
             Self::Apply | Self::Log | Self::Backend => 30,

@@ -62,6 +62,23 @@ async fn data_disks_that_all_hang_move_no_leader() {
     assert_eq!(http::get(port, "/livez").await.unwrap().0, 200);
 }
 
+#[tokio::test]
+async fn a_sound_follower_is_not_ready_while_its_quorum_needs_a_log_that_hangs() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    cluster.kill(0).unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    arm(&cluster, leader, "wal-watermark-before-write", "pause").await;
+    put(&cluster, leader, "k", "v").await;
+    let process = cluster.process(leader).unwrap();
+    let hangs = process.wait_output("a part of this member hangs", 2 * wait::DEADLINE);
+    hangs.await.unwrap();
+    let port = cluster.member(3 - leader).unwrap().client_port;
+    for path in ["/readyz", "/health"] {
+        wait_answer(port, path, "the quorum needs a disk that hangs").await;
+    }
+    assert_eq!(http::get(port, "/livez").await.unwrap().0, 200);
+}
+
 async fn wait_answer(port: u16, path: &str, text: &str) {
     let answered = wait::until(path, wait::DEADLINE, async || {
         let (_, body) = http::get(port, path).await.unwrap();
