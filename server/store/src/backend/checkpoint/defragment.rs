@@ -40,7 +40,7 @@ pub(super) struct Defragmentation {
     began_bytes: u64,
     /// Of all blocks, when the files were last shrunk in place.
     shrunk_at_bytes: u64,
-    /// The failed read that made the move give up, which otherwise does so for want of room.
+    /// The error that made the move give up, which otherwise does so for want of room.
     move_error: Option<Error>,
 }
 
@@ -259,7 +259,7 @@ impl Checkpointer {
         Ok(is_begun)
     }
 
-    /// The move gives up, because it could not read the state.
+    /// The move gives up, because it could not read the state, or create the new one.
     pub(super) fn note_unmovable(&mut self, error: Error) {
         if let Some(running) = &mut self.defragmentation {
             running.move_error = Some(error);

@@ -222,8 +222,12 @@ impl Checkpointer {
             Ok(target) => Arc::new(target),
             Err(error) => {
                 // No file descriptors left, perhaps. Nothing has become of the current state.
-                let error = error_chain(&error);
-                tracing::warn!(error, "cannot give space back: there is no new engine");
+                let text = error_chain(&error);
+                tracing::warn!(
+                    error = text,
+                    "cannot give space back: there is no new engine"
+                );
+                self.note_unmovable(error);
                 self.recycle_not_before = Some(Instant::now() + RETRY_PAUSE);
                 return Ok(false);
             }
