@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         return descendants::stop_orphans(arguments)
             .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    quoin_base::contained::hide_from_hook();
     quoin_archive::storage::print_retries(complain);
     match run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,10 +1,10 @@
 //! Turns a panic of a library that reads damaged files into an error.
 //!
-//! Every other panic ends the process in the panic hook, which asks [`is_active`] first.
+//! A program calls [`hide_from_hook`], so that its panic hook sees only the other panics.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
-use std::sync::{Once, OnceLock};
+use std::sync::OnceLock;
 
 /// Runs before the process ends for a panic of a storage engine that was not contained.
 pub static ON_ENGINE_PANIC: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
@@ -18,10 +18,6 @@ thread_local! {
 /// # Errors
 /// The message of its panic.
 pub fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
-    static HOOK: Once = Once::new();
-    if !std::thread::panicking() {
-        HOOK.call_once(hide_from_hook);
-    }
     let was_active = IS_ACTIVE.replace(true);
     let result = catch_unwind(AssertUnwindSafe(read));
     IS_ACTIVE.set(was_active);
@@ -32,17 +28,12 @@ pub fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// A program without the server's hook would print a contained panic, and then its error.
-fn hide_from_hook() {
+/// Keeps contained panics from the process's present panic hook.
+pub fn hide_from_hook() {
     let report = take_hook();
     set_hook(Box::new(move |info| {
-        if !is_active() {
+        if !IS_ACTIVE.get() {
             report(info);
         }
     }));
-}
-
-/// Whether the current thread is inside [`run`].
-pub(crate) fn is_active() -> bool {
-    IS_ACTIVE.get()
 }

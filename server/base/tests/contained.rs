@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 fn only_a_panic_that_is_not_contained_reaches_the_hook() {
     static REPORTS: AtomicUsize = AtomicUsize::new(0);
     set_hook(Box::new(|_| _ = REPORTS.fetch_add(1, Relaxed)));
+    quoin_base::contained::hide_from_hook();
     let contained = quoin_base::contained::run::<()>(|| panic!("a damaged page"));
     let after_contained = REPORTS.load(Relaxed);
     let other = catch_unwind(|| panic!("a bug"));

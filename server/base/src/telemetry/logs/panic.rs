@@ -13,9 +13,6 @@ use std::panic::PanicHookInfo;
 /// Installs the hook for the whole process.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|info| {
-        if crate::contained::is_active() {
-            return;
-        }
         let place = info.location().map_or("", |place| place.file());
         if ENGINES.iter().any(|engine| place.contains(engine)) {
             let text = text_of(info);
@@ -30,6 +27,7 @@ pub fn exit_on_panic() {
         super::flush();
         std::process::exit(PANIC_EXIT_STATUS);
     }));
+    crate::contained::hide_from_hook();
 }
 
 fn text_of(info: &PanicHookInfo<'_>) -> String {
