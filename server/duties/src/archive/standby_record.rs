@@ -6,7 +6,6 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_archive::{Error, Timeline};
-use quoin_base::error_chain::error_chain;
 use quoin_state::moving::StandbyRecord;
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +34,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         {
             record.demand();
         }
-        let is_silent = record.is_silent(SILENCE_MAX);
+        let is_silent = record.listen(SILENCE_MAX);
         // A fenced or deposed cluster's standby is silent because it has taken over.
         let is_abandoned = is_silent && mark.takes_writes() && still_leads(worker).await;
         let update = move |worker: Worker| {
@@ -120,7 +119,7 @@ fn log_failure(worker: &Worker, error: &super::error::Error) {
     let error = worker.archive.count_failure(error);
     tracing::warn!(
         error,
-        "cannot record the standby in the archive; it is retried"
+        "cannot record the standby in the archive, or delete that record; it is retried"
     );
 }
 
@@ -158,12 +157,7 @@ fn update(
         if let Err(error) = timeline.delete_standby() {
             // A storage that refuses deletions is asked again only after another hour.
             record.demand();
-            let error = error_chain(&error);
-            tracing::warn!(
-                error,
-                "cannot delete the archive's record of a silent standby"
-            );
-            return mend(timeline, record);
+            return mend(timeline, record).and(Err(error));
         }
         tracing::warn!("no standby has called for an hour, so a restore will no longer wait");
     }
@@ -202,7 +196,7 @@ mod tests {
         ] {
             let due = began + Duration::from_secs(60 * minute);
             while event != "thaw" && tokio::time::Instant::now() < due {
-                record.is_silent(SILENCE_MAX);
+                record.listen(SILENCE_MAX);
                 sleep(Duration::from_secs(60)).await;
             }
             tokio::time::sleep_until(due).await;
@@ -220,7 +214,7 @@ mod tests {
                 _ => {}
             }
             let lag = Duration::from_secs(if event == "backlog" { 1800 } else { 1799 });
-            let is_abandoned = record.is_silent(SILENCE_MAX) && event != "fence";
+            let is_abandoned = record.listen(SILENCE_MAX) && event != "fence";
             update(&timeline, &record, is_abandoned, lag).unwrap();
             assert_eq!(record.unrecorded(), None, "{minute}");
             assert_eq!(timeline.has_standby().unwrap(), is_recorded, "{minute}");

@@ -17,7 +17,7 @@ struct Term {
     state: State,
     /// The last demand, the start of the term, or the end of the leader's last absence.
     needed_at: Option<Instant>,
-    /// When the leader last showed that it runs, by asking [`StandbyRecord::is_silent`].
+    /// When the leader last showed that it runs, by calling [`StandbyRecord::listen`].
     listened_at: Option<Instant>,
 }
 
@@ -52,8 +52,8 @@ impl StandbyRecord {
     /// Enough for a few requests to a distant bucket.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// A leader that has not asked [`Self::is_silent`] for longer may have been frozen.
-    pub const ABSENCE_MAX: Duration = Duration::from_secs(300);
+    /// A leader that has not called [`Self::listen`] for longer may have been frozen.
+    const ABSENCE_MAX: Duration = Duration::from_secs(300);
 
     /// Begins a term in which this member keeps the record.
     pub fn recorder(&self, has_had_standby: bool) -> Recorder<'_> {
@@ -116,9 +116,9 @@ impl StandbyRecord {
         };
     }
 
-    /// Whether the leader has listened for `silence`, and nobody has demanded the record. A frozen
-    /// leader hears no standby, so it counts anew after an absence.
-    pub fn is_silent(&self, silence: Duration) -> bool {
+    /// Notes that the leader runs, and returns whether nobody has demanded the record for
+    /// `silence`. A frozen leader hears no standby, so it counts anew after an absence.
+    pub fn listen(&self, silence: Duration) -> bool {
         let (mut term, now) = (self.0.lock(), Instant::now());
         let before = term.listened_at.replace(now);
         if before.is_none_or(|at| now - at > Self::ABSENCE_MAX) {
@@ -128,7 +128,7 @@ impl StandbyRecord {
     }
 
     /// Whether the leader may delete the record, because no standby has broken the `silence` that
-    /// [`Self::is_silent`] reported. It counts as deleted from then on.
+    /// [`Self::listen`] reported. It counts as deleted from then on.
     pub fn expire(&self, silence: Duration) -> bool {
         let mut term = self.0.lock();
         let is_expired = term.is_silent(silence);
