@@ -5,9 +5,6 @@
   <artifactId>interop</artifactId>
   <version>0</version>
   <packaging>pom</packaging>
-  <properties>
-    <maven.compiler.release>25</maven.compiler.release>
-  </properties>
   <dependencies>
     <dependency>
       <groupId>io.etcd</groupId>
