@@ -102,7 +102,7 @@ impl FileCheck {
 
 /// Adds `directory` and all below it.
 fn list(directory: &Path, paths: &mut Vec<(PathBuf, Option<u64>)>) -> io::Result<()> {
-    paths.push((directory.to_owned(), None));
+    paths.push((directory.to_owned(), Some(fs::metadata(directory)?.ino())));
     // sled replaces the files in there as it goes, and so watches them itself.
     if directory.ends_with("metadata") {
         return Ok(());

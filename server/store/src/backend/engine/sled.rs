@@ -133,8 +133,13 @@ impl Handles {
             .flush_every_ms(Some(FLUSH_NEVER_MS))
             .zstd_compression_level(ZSTD_LEVEL);
         sled_metadata::check_logs(&directory.join("metadata"))?;
-        sled_metadata::follow_snapshot(&pinned.path().join("metadata")).map_err(failed("open"))?;
+        let metadata = pinned.path().join("metadata");
+        sled_metadata::begin_opening(&metadata).map_err(failed("open"))?;
+        sled_metadata::follow_snapshot(&metadata).map_err(failed("open"))?;
         let database = open_once_released(&settings).map_err(failed("open"))?;
+        if let Err(error) = sled_metadata::end_opening(&metadata) {
+            tracing::warn!(%error, "the next start cannot notice a missing log of sled");
+        }
         Ok(Self {
             idle: Mutex::default(),
             original: Mutex::new(database),

@@ -34,7 +34,15 @@ pub(super) fn check_logs(metadata: &Path) -> Result<(), Error> {
     if let Some(name) = missing_before_logs(&files) {
         return Err(corrupt(&name, "the file is missing"));
     }
+    if newest(&files, LOG).is_none() && metadata.join(OPENED).exists() {
+        let name = newest(&files, SNAPSHOT).map_or(format!("{LOG}*"), log_after);
+        return Err(corrupt(&name, "the file is missing"));
+    }
     for name in files.keys() {
+        if number(name, LOG).or(number(name, SNAPSHOT)).is_none() {
+            let reason = "sled would take this file for its own; move it elsewhere";
+            return Err(corrupt(&name.to_string_lossy(), reason));
+        }
         let path = metadata.join(name);
         let name = name.to_string_lossy();
         if name.starts_with(LOG) && is_damaged(&fs::read(&path).map_err(Error::io("read", &path))?)
@@ -68,6 +76,11 @@ impl FileWatch {
             Some(snapshot) => (newest(&files, LOG) <= Some(snapshot)).then(|| log_after(snapshot)),
             None => Some(format!("{SNAPSHOT}*")),
         });
+        let newest_before = newest(&self.0, SNAPSHOT);
+        if newest(&files, SNAPSHOT).is_some_and(|it| Some(it) < newest_before) {
+            // An older copy has come back.
+            return Some(metadata.to_owned());
+        }
         self.0 = files;
         // A listing is not atomic, so only an equal second one shows that sled was not renaming.
         let missing = missing.filter(|_| list(metadata).is_ok_and(|again| again == self.0))?;
@@ -130,6 +143,20 @@ pub(super) fn follow_snapshot(metadata: &Path) -> std::io::Result<()> {
     log.map(drop)
 }
 
+/// Precedes an opening, during which a crash can leave a snapshot without a log.
+pub(super) fn begin_opening(metadata: &Path) -> std::io::Result<()> {
+    match fs::remove_file(metadata.join(OPENED)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| File::open(metadata)?.sync_all()),
+    }
+}
+
+/// Lets later openings tell a missing log from such a crash.
+pub(super) fn end_opening(metadata: &Path) -> std::io::Result<()> {
+    File::open(metadata)?.sync_all()?;
+    File::create(metadata.join(OPENED)).map(drop)
+}
+
 /// The snapshots and logs, without unfinished ones; none where there is no database yet.
 fn list(metadata: &Path) -> std::io::Result<Files> {
     let mut files: Files = match fs::read_dir(metadata) {
@@ -138,7 +165,10 @@ fn list(metadata: &Path) -> std::io::Result<Files> {
             .map(|entry| entry.map(|it| (it.file_name(), it.ino())))
             .collect::<Result<_, _>>()?,
     };
-    files.retain(|name, _| number(name, LOG).or(number(name, SNAPSHOT)).is_some());
+    files.retain(|name, _| {
+        let name = name.to_string_lossy();
+        (name.starts_with("log") || name.starts_with("snapshot")) && !name.ends_with(".tmp")
+    });
     Ok(files)
 }
 
@@ -156,6 +186,8 @@ fn log_after(number: u64) -> String {
 
 const SNAPSHOT: &str = "snapshot_";
 const LOG: &str = "log_";
+/// An empty file of ours: the last opening has ended, so there has been a log ever since.
+const OPENED: &str = "OPENED";
 
 #[cfg(test)]
 mod tests {
@@ -216,5 +248,33 @@ mod tests {
             );
             assert_eq!(check_logs(folder.path()).is_err(), is_refused, "{names}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_without_a_log_opens_only_after_an_interrupted_opening() {
+        let folder = tempfile::tempdir().unwrap();
+        let (metadata, mut watch) = (folder.path(), FileWatch::default());
+        let write = |name| fs::write(metadata.join(name), "").unwrap();
+        write("snapshot_0000000000000004");
+        end_opening(metadata).unwrap();
+        let refusal = check_logs(metadata).unwrap_err().to_string();
+        assert!(refusal.contains("log_0000000000000005"), "{refusal}");
+        begin_opening(metadata).unwrap();
+        check_logs(metadata).unwrap();
+
+        write("log_0000000000000005");
+        assert_eq!(watch.displaced(metadata), None);
+        fs::remove_file(metadata.join("snapshot_0000000000000004")).unwrap();
+        write("snapshot_0000000000000003");
+        write("log_0000000000000004");
+        assert_eq!(watch.displaced(metadata).unwrap(), metadata);
+
+        write("log_0000000000000005.bak");
+        assert!(
+            check_logs(metadata)
+                .unwrap_err()
+                .to_string()
+                .contains(".bak")
+        );
     }
 }
