@@ -11,6 +11,7 @@ mod grpc;
 mod network;
 mod pages;
 mod schemes;
+mod settings;
 mod source;
 mod stream;
 

@@ -6,19 +6,21 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
+use hyper_util::rt::TokioIo;
 use quoin_base::config::{FollowConfig, Url};
 use quoin_follow::{
     CLIENT_VERSION, Call, Congestion, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError,
 };
-use quoin_tls::{Connector, Credentials, Identity, LoadError, Settings};
+use quoin_tls::{Connector, Credentials, Identity, LoadError, Settings, TlsStream};
+use tokio_util::{either::Either, io::InspectReader};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{body::Body, metadata::AsciiMetadataValue};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-use super::{grpc::GrpcConnector, pages::Pages, stream::Socket};
+use super::{grpc::GrpcConnector, pages::Pages, settings::StreamsMax, stream::Socket};
 
 /// etcd closes a connection that pings more often than every 5 s.
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -36,13 +38,15 @@ pub(crate) struct SourceDialer {
 }
 
 #[derive(Debug)]
-struct Connection(Channel);
+struct Connection(Channel, StreamsMax);
 
 /// Reports the bytes of one call's replies.
 struct Counted(Channel, Option<Congestion>);
 
 /// Fails tonic's attempts to reconnect.
-struct ConnectOnce(Option<GrpcConnector>, Option<SocketAddr>);
+struct ConnectOnce(Option<GrpcConnector>, Option<SocketAddr>, StreamsMax);
+
+type Inspect = Box<dyn FnMut(&[u8]) + Send>;
 
 impl SourceDialer {
     pub(crate) fn credentials(config: &FollowConfig) -> Result<Credentials, LoadError> {
@@ -115,8 +119,9 @@ impl Dial for SourceDialer {
                 .keep_alive_timeout(KEEPALIVE)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            let streams_max = StreamsMax::default();
             let channel = endpoint
-                .connect_with_connector(ConnectOnce(Some(connector), address))
+                .connect_with_connector(ConnectOnce(Some(connector), address, streams_max.clone()))
                 .await;
             // tonic's own texts say only that the transport failed.
             let cause = |error| {
@@ -129,7 +134,7 @@ impl Dial for SourceDialer {
                         .unwrap_or_default(),
                 )
             };
-            Ok(Box::new(Connection(channel.map_err(cause)?)) as _)
+            Ok(Box::new(Connection(channel.map_err(cause)?, streams_max)) as _)
         })
     }
 
@@ -143,6 +148,10 @@ impl Dial for SourceDialer {
 }
 
 impl Wire for Connection {
+    fn calls_max(&self) -> usize {
+        self.1.get().map_or(usize::MAX, |it| it as usize)
+    }
+
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>> {
         // hyper polls a request's body only after h2 has queued its headers.
         let message = stream::once(call.message).filter_map(|it| ready(it.map(Opaque)));
@@ -200,7 +209,7 @@ impl Service<http::Request<Body>> for Counted {
 }
 
 impl Service<Uri> for ConnectOnce {
-    type Response = <GrpcConnector as Service<Uri>>::Response;
+    type Response = TokioIo<InspectReader<Either<Socket, TlsStream<Socket>>, Inspect>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
@@ -210,7 +219,12 @@ impl Service<Uri> for ConnectOnce {
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
         match self.0.take() {
-            Some(connector) => connector.dial(self.1, limit_delivery),
+            Some(connector) => {
+                let inspect: Inspect = Box::new(self.2.reader());
+                let inspected = |io: TokioIo<_>| InspectReader::new(io.into_inner(), inspect);
+                let dialed = connector.dial(self.1, limit_delivery);
+                dialed.map_ok(inspected).map_ok(TokioIo::new).boxed()
+            }
             None => ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
         }
     }

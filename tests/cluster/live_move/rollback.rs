@@ -47,6 +47,24 @@ async fn the_backlog_outlasts_compactions_and_restarts_behind_one_fence() {
 }
 
 #[tokio::test]
+async fn an_etcd_that_allows_few_streams_takes_the_backlog_and_its_leases() {
+    let (etcd, quoin) = cut(&["--max-concurrent-streams=4"]).await;
+    for index in 0..40 {
+        put(&quoin, 0, &format!("k{index}"), "v").await;
+    }
+    for _ in 0..5 {
+        grant(&quoin, 600);
+    }
+    force(&quoin, Verb::Back).await;
+    assert_same(&etcd, &quoin).await;
+    assert!(
+        ctl(&etcd, "lease list")
+            .unwrap()
+            .starts_with("found 5 leases")
+    );
+}
+
+#[tokio::test]
 async fn a_reader_that_was_left_on_etcd_is_reported() {
     let (etcd, quoin) = cut(&[]).await;
     force(&quoin, Verb::Finish).await;

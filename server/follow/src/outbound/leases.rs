@@ -13,9 +13,14 @@ use crate::error::Result;
 use crate::source::{Connection, path};
 
 /// Calls in flight.
-pub(super) const CONCURRENCY: usize = 32;
+const CONCURRENCY: usize = 32;
 /// The leases that a long replay may add, beyond twice those that its last sweep left.
 const SWEEP_SLACK_COUNT: usize = 1000;
+
+/// The leases that are granted or revoked at a time.
+pub(super) fn concurrency(etcd: &Connection) -> usize {
+    CONCURRENCY.min(etcd.prepared_max())
+}
 
 impl Mirror<'_> {
     /// Whether a client has granted the id again, with another TTL than etcd's lease has.
@@ -113,7 +118,7 @@ impl Mirror<'_> {
         ids: Vec<i64>,
         write: impl Fn(i64) -> F,
     ) -> Result<()> {
-        for some in ids.chunks(CONCURRENCY) {
+        for some in ids.chunks(concurrency(etcd)) {
             self.unfence(etcd).await?;
             let results = join_all(some.iter().copied().map(&write)).await;
             results.into_iter().collect::<Result<()>>()?;

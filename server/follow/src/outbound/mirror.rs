@@ -178,7 +178,8 @@ impl<'a> Mirror<'a> {
             if read.is_empty() {
                 read = backlog::read(store, self.revision, target).await?;
             }
-            let batch = self.next_batch(&read);
+            let revisions_max = self.batch_revisions_max.min(etcd.prepared_max());
+            let batch = self.next_batch(&read[..revisions_max.min(read.len())]);
             let bytes: usize = batch.iter().map(|it| it.bytes).sum();
             room_bytes -= GROWTH_FACTOR * bytes as i64;
             if room_bytes < 0 {
@@ -195,7 +196,7 @@ impl<'a> Mirror<'a> {
                 let link = self.guarding.session.link()?;
                 self.renewals.open_bypass(link, etcd).await;
             }
-            let later_count = (read.len() - batch.len()).min(self.batch_revisions_max);
+            let later_count = (read.len() - batch.len()).min(revisions_max);
             self.write_batch(etcd, &mut writes, batch, later_count)
                 .await?;
             self.uncompacted_bytes += bytes;
@@ -209,7 +210,7 @@ impl<'a> Mirror<'a> {
     fn next_batch<'b>(&self, revisions: &'b [Revision]) -> &'b [Revision] {
         // Such a lease can be replaced only between two batches, once its old keys are gone.
         let is_plain = |it: &&Revision| !it.leases().any(|id| self.has_other_ttl(id));
-        let later = revisions.iter().take(self.batch_revisions_max).skip(1);
+        let later = revisions.iter().skip(1);
         let allowed = self
             .window
             .limit(&revisions[..=later.take_while(is_plain).count()]);

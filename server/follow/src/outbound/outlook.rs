@@ -71,13 +71,14 @@ impl Pace {
         let (window, mut bytes) = (SendWindow::of(byte_seconds), 0);
         while !rest.is_empty() {
             let (batch, known_count);
-            (batch, rest) = rest.split_at(transaction::batch_count(window.limit(rest)));
+            let allowed = window.limit(&rest[..rest.len().min(etcd.prepared_max())]);
+            (batch, rest) = rest.split_at(transaction::batch_count(allowed));
             bytes += sent_bytes(batch);
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
             // A grant is not prepared ahead, so it takes two.
             trips_count +=
-                1 + 2 * (leases.len() - known_count).div_ceil(super::leases::CONCURRENCY);
+                1 + 2 * (leases.len() - known_count).div_ceil(super::leases::concurrency(etcd));
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;
@@ -316,7 +317,7 @@ async fn slow_link(session: &Session, etcd: &Connection, sizes: &Sizes) -> Resul
         .lease_ttls()
         .into_values()
         .map(|ttl| ttl as f64 * 2.0 / 3.0);
-    let limit = slacks.fold(session.proposer.timeout().as_secs_f64(), f64::min);
+    let limit = slacks.fold(super::writes::DEADLINE.as_secs_f64(), f64::min);
     Ok((seconds > limit).then(|| {
         format!(
             "a revision of {bytes} bytes needs about {seconds:.0} s on the link to etcd, so its \

@@ -1,11 +1,11 @@
 //! Writes to etcd that cannot take effect once a later leader has begun its own.
 //!
 //! A leader can be frozen for any time between its last check and its send, and no comparison in a
-//! transaction tells that its keys were created and deleted since. So etcd itself must refuse a late
-//! write: it first gets the call's deadline, then a quorum confirms the leader, and only then does
-//! the message follow. A successor is elected after that confirmation, and outwaits the deadline.
+//! transaction tells that its keys were created and deleted since. So etcd itself must refuse a
+//! late write: it first gets the call's deadline, then a quorum confirms the leader, and only then
+//! does the message follow. A successor is elected after that, and outwaits the deadline.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -15,6 +15,11 @@ use tokio::time::Instant;
 use crate::error::{Error, Result};
 use crate::source::{Connection, DELIVERY_TIMEOUT, Prepared, path};
 use crate::{member::TICK, session::Session};
+
+/// etcd's default for a request. A successor must know it, so it depends on no flag.
+pub(super) const DEADLINE: Duration = Duration::from_secs(7);
+// An older release's writes have no deadline, but their transport gives up.
+const _: () = assert!(DEADLINE.as_secs() >= DELIVERY_TIMEOUT.as_secs());
 
 /// Calls of one method.
 pub(super) struct Writes<'a> {
@@ -69,10 +74,10 @@ impl<'a> Writes<'a> {
     }
 
     async fn prepare(&mut self, count: usize) -> Result<()> {
+        debug_assert!(count <= self.etcd.prepared_max());
         let missing_count = count.saturating_sub(self.prepared.len());
         if missing_count > 0 {
-            let deadline = self.session.proposer.timeout();
-            let calls = self.etcd.prepare(self.path, missing_count, deadline);
+            let calls = self.etcd.prepare(self.path, missing_count, DEADLINE);
             self.prepared.extend(calls.await?);
         }
         Ok(())
@@ -105,9 +110,7 @@ pub(super) async fn call<R: Message + Default>(
     Ok(R::decode(replies.pop().expect("each call has a reply")?)?)
 }
 
-/// When etcd has refused or applied every write that was confirmed by now. An older release's
-/// writes have no deadline, but their transport gives up.
+/// When etcd has refused or applied every write that was confirmed by now.
 pub(super) fn settled_at(session: &Session) -> Instant {
-    let timeout = session.proposer.timeout();
-    Instant::now() + timeout.max(DELIVERY_TIMEOUT) + timeout
+    Instant::now() + DEADLINE + session.proposer.timeout()
 }

@@ -57,7 +57,7 @@ pub(crate) struct Connection {
     pub(crate) compared_revision: AtomicI64,
     /// Set once this etcd 3.5 is known to have no older member.
     pub(super) is_past_3_4: AtomicBool,
-    wire: Box<dyn Wire>,
+    pub(super) wire: Box<dyn Wire>,
     account: Arc<Account>,
     opened: Instant,
     congestion: Congestion,

@@ -23,6 +23,12 @@ pub(crate) struct Prepared<'a> {
 }
 
 impl Connection {
+    /// How many calls a task may prepare at a time. Two tasks then leave streams for the call that
+    /// ends a preparation, and for renewals.
+    pub(crate) fn prepared_max(&self) -> usize {
+        (self.wire.calls_max() / 3).max(1)
+    }
+
     /// Opens `count` calls. The source refuses a message that arrives more than `deadline` after
     /// this has returned, whatever becomes of this process.
     pub(crate) async fn prepare(

@@ -52,6 +52,11 @@ pub trait Dial: Debug + Send + Sync {
 pub trait Wire: Debug + Send + Sync {
     /// Makes a gRPC call that requires a leader. Dropping the replies cancels it.
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>>;
+
+    /// The calls that the source takes at a time. Further ones wait.
+    fn calls_max(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// The encoded replies of a call.
@@ -62,8 +67,8 @@ pub type Replies = BoxStream<'static, Result<Bytes, Status>>;
 pub struct Call {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// The encoded request, or `None` for a call that is given up. The transport must not ask for it
-    /// before the call's headers have their place ahead of any later call's.
+    /// The encoded request, or `None` for a call that is given up. The transport must not ask for
+    /// it before the call's headers have their place ahead of any later call's.
     pub message: BoxFuture<'static, Option<Bytes>>,
     /// The source gives the call up so long after it has got the headers.
     pub deadline: Option<Duration>,

@@ -56,4 +56,6 @@ macro_rules! scripts {
     )*};
 }
 
-scripts! { cutover fall_back rollback reverse_replication switchover second_seed slow_seed archive_rounds }
+scripts! {
+    cutover fall_back rollback reverse_replication switchover second_seed slow_seed archive_rounds
+}

@@ -202,8 +202,8 @@ impl Wire for Connection {
 }
 
 impl Connection {
-    /// `None` if the connection broke, or the caller left. A message that arrives after `expiry`, in
-    /// milliseconds, is refused.
+    /// `None` if the connection broke, or the caller left. A message that arrives after `expiry`,
+    /// in milliseconds, is refused.
     async fn serve(
         self,
         path: &'static str,
