@@ -341,9 +341,14 @@ impl Node {
         leader.is_some_and(|id| shared.conditions.refuses_proposals(id))
     }
 
-    /// The sync time of the slowest disk that every quorum of answering voters needs; cheap.
+    /// The sync time of the slowest disk that the leader needs for a commit; cheap.
     pub fn quorum_sync_time(&self) -> Duration {
-        self.inner.shared.conditions.own.lock().quorum_sync
+        let shared = &self.inner.shared;
+        let leader = shared.leadership.borrow().leader;
+        match leader.and_then(|id| shared.conditions.report(id)) {
+            Some(report) => report.quorum_sync,
+            None => shared.conditions.own.lock().quorum_sync,
+        }
     }
 
     /// The round trip to the farthest voter plus one sync, both without queueing; cheap.

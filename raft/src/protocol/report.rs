@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub(crate) misses_leader: bool,
     /// The longest that its apply or its server has stood still lately.
     pub(crate) delay_max: Duration,
+    /// The sync time of the slowest disk in the fastest quorum that it reaches.
+    pub(crate) quorum_sync: Duration,
 }
 
 impl Report {
@@ -39,15 +41,17 @@ impl Report {
         sync: Duration::ZERO,
         misses_leader: false,
         delay_max: Duration::ZERO,
+        quorum_sync: Duration::ZERO,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(14);
+        let mut out = BytesMut::with_capacity(18);
         out.put_slice(&[self.priority, self.is_leading.into(), self.is_ready.into()]);
         out.put_slice(&[self.has_other_quorum.into(), self.loses_large.into()]);
         out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
         out.put_u8(self.misses_leader.into());
         out.put_u32_le(u32::try_from(self.delay_max.as_millis()).unwrap_or(u32::MAX));
+        out.put_u32_le(u32::try_from(self.quorum_sync.as_millis()).unwrap_or(u32::MAX));
         out.freeze()
     }
 
@@ -64,6 +68,8 @@ impl Report {
             // Releases before 0.12.0 end here.
             misses_leader: reader.byte().is_ok_and(|it| it != 0),
             delay_max: Duration::from_millis(reader.word().unwrap_or(0).into()),
+            // Releases before 0.12.24 end here.
+            quorum_sync: Duration::from_millis(reader.word().unwrap_or(0).into()),
         })
     }
 }
