@@ -9,6 +9,7 @@ use quoin_tests::{
 };
 
 use crate::support::{get, put};
+use crate::{recovery_recorded::recording, wrong_data::copy};
 
 const METADATA: &str = "member/backend/state-1/metadata";
 
@@ -88,6 +89,30 @@ async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
         assert_stops(&mut cluster, &path).await;
     };
     join_all(cases.map(run)).await;
+}
+
+/// The recorded member has twice been started, given `key`, and stopped.
+#[tokio::test]
+async fn a_start_without_the_log_of_sled_names_it_and_changes_nothing() {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(["--backend-engine=sled"])).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    copy(recording("v12-sled").path(), &data);
+    let name = "log_0000000000000003";
+    let (log, aside) = (
+        data.join(METADATA).join(name),
+        data.with_extension("log-aside"),
+    );
+    fs::rename(&log, &aside).unwrap();
+    cluster.start_member(0).unwrap();
+    let process = cluster.process(0).unwrap();
+    assert_eq!(process.wait_ended(DEADLINE).await.unwrap().code(), Some(1));
+    assert!(process.output_end(1).contains(name), "{}", process.output());
+    cluster.kill(0).unwrap();
+
+    fs::rename(aside, log).unwrap();
+    cluster.start_member(0).unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "recorded");
 }
 
 fn segments(cluster: &Cluster) -> Vec<PathBuf> {

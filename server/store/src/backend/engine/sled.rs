@@ -419,6 +419,7 @@ mod tests {
             copy_without_logs(&whole.join(part), &cut_short.join(part));
         }
         drop(engine);
+        sled_metadata::begin_opening(&cut_short.join("metadata")).unwrap();
         for _ in 0..3 {
             let engine = opener.open(&cut_short).unwrap();
             assert_eq!(engine.meta().unwrap().unwrap(), "meta");
