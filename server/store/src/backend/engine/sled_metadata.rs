@@ -1,4 +1,4 @@
-//! What sled does not look after in the files of its metadata.
+//! Checks and repairs of the files in which sled keeps its metadata.
 //!
 //! Format as written by sled 1.0 alpha 124: snapshots `snapshot_N`, and the logs `log_M`
 //! that lead on from the newest, N and M in hexadecimal. A log is a row of frames, one for
