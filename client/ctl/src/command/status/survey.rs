@@ -68,7 +68,7 @@ impl Survey {
         // the others must be a majority by themselves.
         let mut answers = self.voters().filter_map(|it| it.answer.as_ref());
         let is_in_doubt = self.are_disks_untried
-            && answers.any(Answer::has_stalled_log)
+            && answers.any(Answer::has_stalled_disk)
             && self.voters().filter(|it| it.serves()).count() <= self.voters().count() / 2;
         !is_in_doubt && self.answers().any(|it| it.has_quorum)
     }
@@ -157,13 +157,11 @@ impl Answer {
 
     /// Such a member serves reads, but acknowledges no entry.
     fn has_stalled_disk(&self) -> bool {
-        self.metrics.has_stalled_backend() || self.has_stalled_log()
-    }
-
-    fn has_stalled_log(&self) -> bool {
-        self.links
-            .as_ref()
-            .is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
+        self.metrics.has_stalled_backend()
+            || self
+                .links
+                .as_ref()
+                .is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
     }
 
     pub(super) fn id(&self) -> Option<u64> {
