@@ -69,8 +69,8 @@ pub(crate) struct Conditions {
 pub(crate) struct OwnDelays {
     pub(crate) present: Duration,
     pub(crate) recent_max: Duration,
-    /// See `Core::quorum_sync_time`.
-    pub(crate) quorum_sync: Duration,
+    /// The sync time of the fastest quorum, or at a leader the age of an uncommitted entry.
+    pub(crate) commit_wait: Duration,
 }
 
 #[derive(Debug, Default)]

@@ -341,13 +341,13 @@ impl Node {
         leader.is_some_and(|id| shared.conditions.refuses_proposals(id))
     }
 
-    /// The sync time of the slowest disk that the leader needs for a commit; cheap.
-    pub fn quorum_sync_time(&self) -> Duration {
+    /// How long the leader's commits wait for its quorum; cheap.
+    pub fn commit_wait(&self) -> Duration {
         let shared = &self.inner.shared;
         let leader = shared.leadership.borrow().leader;
         match leader.and_then(|id| shared.conditions.report(id)) {
-            Some(report) => report.quorum_sync,
-            None => shared.conditions.own.lock().quorum_sync,
+            Some(report) if !report.commit_wait.is_zero() => report.commit_wait,
+            _ => shared.conditions.own.lock().commit_wait,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::conditions::OwnDelays;
@@ -18,6 +19,8 @@ const RECENT_LOOKS: usize = 240;
 pub(super) struct Meter {
     /// A commit index that apply has not reached, and when it was first seen.
     awaited: (u64, Instant),
+    /// The same for an entry that this leader has not committed.
+    uncommitted: Option<(u64, Instant)>,
     /// The delay at each recent look, the newest first.
     recent: VecDeque<Duration>,
     is_log_stalled: bool,
@@ -27,6 +30,7 @@ impl Meter {
     pub(super) fn new() -> Self {
         Self {
             awaited: (0, Instant::now()),
+            uncommitted: None,
             recent: VecDeque::new(),
             is_log_stalled: false,
         }
@@ -44,13 +48,30 @@ impl Meter {
         self.recent.truncate(RECENT_LOOKS - 1);
         let background = server.background.max(core.log_store.reading_for());
         self.recent.push_front(present.max(background));
+        let commit_wait = core.quorum_sync_time().max(self.measure_commit(core));
         let delays = OwnDelays {
             present,
-            quorum_sync: core.quorum_sync_time(),
+            // A report of zero milliseconds is an older release's.
+            commit_wait: commit_wait.max(Duration::from_millis(1)),
             recent_max: self.recent.iter().copied().max().unwrap_or_default(),
         };
         *core.shared.conditions.own.lock() = delays;
         present
+    }
+
+    /// The quorum's disks can all be idle, if it needs a follower that waits for a snapshot.
+    fn measure_commit<S: StateMachine>(&mut self, core: &Core<S>) -> Duration {
+        let committed = core.raft.data_metrics().borrow_watched().local_committed;
+        let committed = committed.map_or(0, |id| shown(&id).index);
+        let last = core.log_store.durable().index();
+        self.uncommitted = match self.uncommitted {
+            _ if core.leading().is_none() => None,
+            Some((index, since)) if index > committed => Some((index, since)),
+            _ => (last > committed).then(|| (last, Instant::now())),
+        };
+        self.uncommitted
+            .map(|it| it.1.elapsed())
+            .unwrap_or_default()
     }
 
     fn measure_log<S: StateMachine>(&mut self, core: &Core<S>) {

@@ -26,8 +26,8 @@ pub(crate) struct Report {
     pub(crate) misses_leader: bool,
     /// The longest that its apply or its server has stood still lately.
     pub(crate) delay_max: Duration,
-    /// The sync time of the slowest disk in the fastest quorum that it reaches.
-    pub(crate) quorum_sync: Duration,
+    /// How long a commit takes or has been waiting, as it sees that. Zero from an older release.
+    pub(crate) commit_wait: Duration,
 }
 
 impl Report {
@@ -41,7 +41,7 @@ impl Report {
         sync: Duration::ZERO,
         misses_leader: false,
         delay_max: Duration::ZERO,
-        quorum_sync: Duration::ZERO,
+        commit_wait: Duration::ZERO,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -51,7 +51,7 @@ impl Report {
         out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
         out.put_u8(self.misses_leader.into());
         out.put_u32_le(u32::try_from(self.delay_max.as_millis()).unwrap_or(u32::MAX));
-        out.put_u32_le(u32::try_from(self.quorum_sync.as_millis()).unwrap_or(u32::MAX));
+        out.put_u32_le(u32::try_from(self.commit_wait.as_millis()).unwrap_or(u32::MAX));
         out.freeze()
     }
 
@@ -69,7 +69,7 @@ impl Report {
             misses_leader: reader.byte().is_ok_and(|it| it != 0),
             delay_max: Duration::from_millis(reader.word().unwrap_or(0).into()),
             // Releases before 0.12.24 end here.
-            quorum_sync: Duration::from_millis(reader.word().unwrap_or(0).into()),
+            commit_wait: Duration::from_millis(reader.word().unwrap_or(0).into()),
         })
     }
 }

@@ -280,7 +280,7 @@ fn report<S: StateMachine>(core: &Core<S>) -> Report {
         sync: core.log_store.sync_time(),
         misses_leader: leader.is_some_and(|id| shared.conditions.is_unreachable(id)),
         delay_max: delays.recent_max,
-        quorum_sync: delays.quorum_sync,
+        commit_wait: delays.commit_wait,
     }
 }
 

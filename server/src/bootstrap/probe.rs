@@ -47,9 +47,11 @@ impl Probe for ServerProbe {
     fn linearizable_read(&self) -> ProbeFuture<'_> {
         Box::pin(async {
             self.context.stalls.check(&Part::ALL)?;
-            // A member whose disk hangs still confirms reads.
-            if self.context.node.quorum_sync_time() >= Part::Log.stall_max() {
-                return Err("no write commits: the quorum needs a disk that hangs".to_owned());
+            // A member that stores no entries still confirms reads.
+            if self.context.node.commit_wait() >= Part::Log.stall_max() {
+                return Err(
+                    "no write commits: the quorum needs a member that stores none".to_owned(),
+                );
             }
             if self.context.node.cannot_forward() {
                 return Err("this member cannot pass writes on to the leader".to_owned());

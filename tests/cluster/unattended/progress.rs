@@ -74,9 +74,37 @@ async fn a_sound_follower_is_not_ready_while_its_quorum_needs_a_log_that_hangs()
     hangs.await.unwrap();
     let port = cluster.member(3 - leader).unwrap().client_port;
     for path in ["/readyz", "/health"] {
-        wait_answer(port, path, "the quorum needs a disk that hangs").await;
+        wait_answer(port, path, "no write commits").await;
     }
     assert_eq!(http::get(port, "/livez").await.unwrap().0, 200);
+}
+
+#[tokio::test]
+async fn a_leader_is_not_ready_while_its_quorum_needs_a_follower_without_its_snapshot() {
+    let flags = [
+        "--snapshot-count=20",
+        "--snapshot-catchup-entries=5",
+        "--wal-kept-bytes=100000",
+    ];
+    let mut cluster = Cluster::start(Options::new(3).flags(flags)).await.unwrap();
+    cluster.kill(0).unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    for _ in 0..200 {
+        put(&cluster, leader, "k", &"x".repeat(30_000)).await;
+    }
+    let leader = cluster.wait_leader().await.unwrap();
+    arm(&cluster, leader, "raft-snapshot-before-end", "error").await;
+    cluster.start_member(0).unwrap();
+    let follows = cluster
+        .process(0)
+        .unwrap()
+        .wait_output("elected leader", wait::DEADLINE);
+    follows.await.unwrap();
+    cluster.kill(3 - leader).unwrap();
+    let mut client = cluster.kv(leader).unwrap();
+    client.put(put_request("k", "v")).await.unwrap_err();
+    let port = cluster.member(leader).unwrap().client_port;
+    wait_answer(port, "/readyz", "no write commits").await;
 }
 
 async fn wait_answer(port: u16, path: &str, text: &str) {
