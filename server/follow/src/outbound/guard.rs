@@ -179,12 +179,16 @@ impl Mirror<'_> {
     }
 
     async fn list_leases(&mut self, etcd: &Connection) -> Result<()> {
-        if !self.knows_leases {
-            for id in etcd.lease_ids().await? {
+        let (now, settled) = (Instant::now(), self.unsettled_until);
+        // A grant that had no answer may have arrived since the last list.
+        if (self.leases_listed_at).is_none_or(|at| at < settled && settled <= now) {
+            let mut ids = Vec::from_iter(etcd.lease_ids().await?);
+            ids.retain(|id| self.renewals.ttl(*id).is_none());
+            for id in ids {
                 let ttl = self.guarding.session.lessor.ttl(id);
                 (self.renewals).insert(id, ttl.unwrap_or(PLACEHOLDER_TTL), None);
             }
-            self.knows_leases = true;
+            self.leases_listed_at = Some(now);
         }
         Ok(())
     }

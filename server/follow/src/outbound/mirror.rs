@@ -47,8 +47,8 @@ pub(super) struct Mirror<'a> {
     pub(super) recognised: Weak<Connection>,
     /// Another connection has found no fence, so etcd may be from before the cut.
     pub(super) is_doubted: bool,
-    /// `renewals` has the leases that etcd had when this session began.
-    pub(super) knows_leases: bool,
+    /// `renewals` has the leases that etcd had at this time.
+    pub(super) leases_listed_at: Option<Instant>,
     /// The leases that were left after the last sweep.
     pub(super) swept_leases_count: usize,
     /// Until this time, a write that had no answer may still take effect in etcd.
@@ -96,7 +96,7 @@ impl<'a> Mirror<'a> {
             // An earlier leader may have fenced etcd without comparing it. In a rollback window,
             // `move back` would take the comparison for a client, and compares all keys itself.
             is_doubted: !session.mark().has_way_back(),
-            knows_leases: false,
+            leases_listed_at: None,
             swept_leases_count: 0,
             backlog: Vec::new(),
             round_trip: Duration::ZERO,
