@@ -26,6 +26,8 @@ mod sled;
 #[cfg(feature = "sled")]
 mod sled_directory;
 #[cfg(feature = "sled")]
+mod sled_leaves;
+#[cfg(feature = "sled")]
 mod sled_metadata;
 pub(crate) mod state_directory;
 mod write_behind;

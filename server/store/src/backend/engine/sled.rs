@@ -60,6 +60,8 @@ impl OpenEngine for SledOpener {
     }
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        sled_metadata::check_logs(&directory.join("metadata"))?;
+        super::sled_leaves::check(directory)?;
         Ok(Arc::new(SledEngine::open(directory, self.cache_bytes_max)?))
     }
 }

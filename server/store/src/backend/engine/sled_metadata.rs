@@ -99,17 +99,41 @@ fn missing_before_logs(files: &Files) -> Option<String> {
         .find(|name| !files.contains_key(OsStr::new(name)))
 }
 
+/// Visits the content of the frames that an opening would apply, in that order.
+pub(super) fn for_each_frame(
+    metadata: &Path,
+    mut visit: impl FnMut(&[u8]) -> std::io::Result<()>,
+) -> std::io::Result<()> {
+    let files = list(metadata)?;
+    let Some(snapshot) = newest(&files, SNAPSHOT) else {
+        return Ok(());
+    };
+    let logs = (snapshot..newest(&files, LOG).unwrap_or(0)).map(log_after);
+    for name in std::iter::once(format!("{SNAPSHOT}{snapshot:016x}")).chain(logs) {
+        let bytes = fs::read(metadata.join(&name))?;
+        let mut rest = &bytes[..];
+        while let Some((content, behind)) = split_frame(rest) {
+            visit(content)?;
+            rest = behind;
+        }
+        if name.starts_with(SNAPSHOT) && rest.len() == bytes.len() {
+            return Err(ErrorKind::InvalidData.into());
+        }
+    }
+    Ok(())
+}
+
 /// Whether a whole frame lies behind something that is none.
 fn is_damaged(log: &[u8]) -> bool {
     let mut rest = log;
-    while let Some(behind) = behind_frame(rest) {
+    while let Some((_, behind)) = split_frame(rest) {
         rest = behind;
     }
-    (1..rest.len()).any(|start| behind_frame(&rest[start..]).is_some())
+    (1..rest.len()).any(|start| split_frame(&rest[start..]).is_some())
 }
 
-/// What follows the whole frame at the beginning of `bytes`.
-fn behind_frame(bytes: &[u8]) -> Option<&[u8]> {
+/// The content of the whole frame at the beginning of `bytes`, and what follows it.
+fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<6>()?;
     let (length_checksum, _) = rest.split_first_chunk::<2>()?;
     if (crc32fast::hash(length) as u16).to_le_bytes() != *length_checksum {
@@ -121,7 +145,7 @@ fn behind_frame(bytes: &[u8]) -> Option<&[u8]> {
     let (frame, rest) = bytes.split_at_checked(content_bytes.checked_add(8)?)?;
     let (checksum, rest) = rest.split_first_chunk::<4>()?;
     let is_whole = crc32fast::hash(frame) ^ 0xAF == u32::from_le_bytes(*checksum);
-    is_whole.then_some(rest)
+    is_whole.then_some((&frame[8..], rest))
 }
 
 /// Makes sure that a log follows the newest snapshot of sled's metadata.
