@@ -121,6 +121,11 @@ pub enum Error {
     Ignored,
     #[error("etcd cannot take a replay now: {0}")]
     HeldBack(&'static str),
+    #[error(
+        "etcd cannot take a replay now: {0} commits nothing, and may still hold an earlier write; \
+         restart that member, or remove it with `etcdctl member remove`"
+    )]
+    Unsettled(String),
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
     ShortLease(i64),
     #[error(

@@ -1,4 +1,4 @@
-//! A write of a rollback reaches etcd long after its leader has been replaced.
+//! A write of a rollback reaches etcd's log long after its leader has been replaced.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use quoin_tests::wait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, tcp::OwnedWriteHalf};
 
-use super::support::{assert_same, ctl, force};
+use super::support::{assert_same, ctl, eventually, force, grant, pair, problem, restart};
 use crate::support::{CALM, get, put};
 
 const KEY: &str = "created-and-deleted";
@@ -81,4 +81,42 @@ async fn etcd_refuses_a_former_leaders_write_after_its_key_was_deleted() {
     }
     assert_eq!(get(&etcd, 0, KEY).await, None);
     assert_same(&etcd, &quoin).await;
+}
+
+/// Reverse replication that has lifted the fence.
+async fn replicating(etcd_members_count: usize) -> (Cluster, Cluster) {
+    let (etcd, quoin) = pair(as_etcd(Options::new(etcd_members_count)), 1).await;
+    let cut = "move cut --yes --force --max-pause=20s --reverse-replication";
+    ctl(&quoin, cut).unwrap();
+    put(&quoin, 0, "first", "replayed").await;
+    eventually(&etcd, "get first --consistency=s", "replayed").await;
+    (etcd, quoin)
+}
+
+#[tokio::test]
+async fn a_member_that_may_hold_a_write_stops_the_replay_until_it_is_gone() {
+    let (mut etcd, mut quoin) = replicating(3).await;
+    let frozen = (etcd.wait_leader().await.unwrap() + 1) % 3;
+    etcd.process(frozen).unwrap().pause().unwrap();
+    restart(&mut quoin, &[]).await;
+    put(&quoin, 0, "second", "v").await;
+    let held = format!("{} commits nothing", etcd.url(frozen));
+    problem(&quoin, &held).await;
+    let sound = (frozen + 1) % 3;
+    assert_eq!(get(&etcd, sound, "second").await, None);
+
+    etcd.kill(frozen).unwrap();
+    force(&quoin, Verb::Back).await;
+    assert!(get(&etcd, sound, "second").await.is_some());
+}
+
+#[tokio::test]
+async fn a_lease_whose_grant_arrives_late_is_revoked() {
+    let (etcd, mut quoin) = replicating(1).await;
+    restart(&mut quoin, &[]).await;
+    // The new leader has listed etcd's leases by then.
+    problem(&quoin, "outwaits earlier writes").await;
+    grant(&etcd, 600);
+    force(&quoin, Verb::Back).await;
+    assert_eq!(ctl(&etcd, "lease list").unwrap(), "found 0 leases");
 }

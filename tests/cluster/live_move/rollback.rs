@@ -48,20 +48,20 @@ async fn the_backlog_outlasts_compactions_and_restarts_behind_one_fence() {
 
 #[tokio::test]
 async fn an_etcd_that_allows_few_streams_takes_the_backlog_and_its_leases() {
-    let (etcd, quoin) = cut(&["--max-concurrent-streams=4"]).await;
-    for index in 0..40 {
-        put(&quoin, 0, &format!("k{index}"), "v").await;
+    for limit in [2, 4] {
+        let (etcd, quoin) = cut(&[&format!("--max-concurrent-streams={limit}")]).await;
+        for index in 0..40 {
+            put(&quoin, 0, &format!("k{index}"), "v").await;
+        }
+        for index in 0..5 {
+            let leased = format!("put leased{index} v --lease={}", grant(&quoin, 600));
+            ctl(&quoin, &leased).unwrap();
+        }
+        force(&quoin, Verb::Back).await;
+        assert_same(&etcd, &quoin).await;
+        let leases = ctl(&etcd, "lease list").unwrap();
+        assert!(leases.starts_with("found 5 leases"), "{leases}");
     }
-    for _ in 0..5 {
-        grant(&quoin, 600);
-    }
-    force(&quoin, Verb::Back).await;
-    assert_same(&etcd, &quoin).await;
-    assert!(
-        ctl(&etcd, "lease list")
-            .unwrap()
-            .starts_with("found 5 leases")
-    );
 }
 
 #[tokio::test]

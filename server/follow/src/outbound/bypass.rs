@@ -1,14 +1,19 @@
 //! A second connection to the member of etcd that takes the replay, for the renewals of leases.
 //!
-//! On the replay's connection, renewals would queue behind a whole batch when the bandwidth drops.
-//! The two connections end together, so that both leave a failed member.
+//! On the replay's connection, renewals would queue behind a whole batch when the bandwidth drops,
+//! and take the replay's streams if etcd allows few. The two connections end together, so that both
+//! leave a failed member.
 
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use super::{renewals::RENEWALS_IN_FLIGHT_MAX, transaction::BATCH_REVISIONS_MAX};
 use crate::error::Result;
 use crate::source::{Connection, Link};
+
+/// A batch in flight and a prepared one, the renewals, and some reads.
+const SHARED_CALLS_MIN: usize = 3 * BATCH_REVISIONS_MAX + RENEWALS_IN_FLIGHT_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Bypass(Mutex<Pair>);
@@ -50,6 +55,9 @@ impl Bypass {
     pub(super) async fn connection(&self, link: &Link) -> Result<Arc<Connection>> {
         self.0.lock().share_failure();
         let shared = link.shared().await?;
+        if shared.calls_max() < SHARED_CALLS_MIN {
+            self.open(link, &shared).await;
+        }
         let mut pair = self.0.lock();
         if !pair.is_beside(&shared) {
             pair.own = None;

@@ -15,8 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::last_shared::{self, OTHER_HISTORY, OTHER_USERS};
 use super::mirror::{Mirror, OUT_OF_TURN, Progress};
 use super::window::{Guarding, Steering};
-use super::writes::settled_at;
-use super::{lookout, outlook, renewals::Renewals, strays};
+use super::{lookout, outlook, renewals::Renewals, settling::Unanswered, strays};
 use crate::error::{Error, Result, within};
 use crate::member::{Concern, Local, TICK, step};
 use crate::source::{Connection, fence};
@@ -150,18 +149,19 @@ impl Mirror<'_> {
             // Reverse replication leaves the fence up until the first write.
             self.renewals.check_alive()?;
         }
-        if began < self.unsettled_until {
+        if let Some(unanswered) = self.unanswered {
             // Behind later revisions, such a write could create its keys a second time.
-            return Err(Error::HeldBack(
-                "the leader outwaits earlier writes that had no answer",
-            ));
+            Box::pin(unanswered.settle(self.guarding, &etcd)).await?;
+            // The next round finds the revisions and the leases that they have made.
+            (self.unanswered, self.has_listed_leases) = (None, false);
+            return Ok(Progress::Behind);
         }
         let is_returning = session.phase() == MovePhase::Returning;
         // Apply publishes the phase before the writes of the same entry.
         session.confirm().await?;
         let written = self.write(&etcd).await;
         if written.as_ref().is_err_and(Error::may_leave_calls) {
-            self.unsettled_until = settled_at(session);
+            self.unanswered = Some(Unanswered::until_now(session));
         }
         self.commit_progress().await?;
         session.note_source_revision(self.revision);
@@ -179,16 +179,14 @@ impl Mirror<'_> {
     }
 
     async fn list_leases(&mut self, etcd: &Connection) -> Result<()> {
-        let (now, settled) = (Instant::now(), self.unsettled_until);
-        // A grant that had no answer may have arrived since the last list.
-        if (self.leases_listed_at).is_none_or(|at| at < settled && settled <= now) {
+        if !self.has_listed_leases {
             let mut ids = Vec::from_iter(etcd.lease_ids().await?);
             ids.retain(|id| self.renewals.ttl(*id).is_none());
             for id in ids {
                 let ttl = self.guarding.session.lessor.ttl(id);
                 (self.renewals).insert(id, ttl.unwrap_or(PLACEHOLDER_TTL), None);
             }
-            self.leases_listed_at = Some(now);
+            self.has_listed_leases = true;
         }
         Ok(())
     }

@@ -1,14 +1,16 @@
 //! Grants and revokes the leases that the replay needs in etcd. None of this makes a revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use prost::Message;
 use quoin_proto::etcdserverpb as pb;
 use quoin_state::apply::PLACEHOLDER_TTL;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{backlog::Revision, mirror::Mirror, writes};
+use super::{backlog::Revision, mirror::Mirror, writes::Writes};
 use crate::error::Result;
 use crate::source::{Connection, path};
 
@@ -69,61 +71,100 @@ impl Mirror<'_> {
     async fn grant_all(&mut self, etcd: &Connection, wanted: &BTreeMap<i64, i64>) -> Result<()> {
         let stale = wanted.keys().copied().filter(|id| self.has_other_ttl(*id));
         self.revoke_unused(etcd, stale.collect()).await?;
-        let (session, renewals) = (&self.guarding.session, self.renewals);
-        let mut missing = BTreeSet::from_iter(wanted.keys().copied());
-        missing.retain(|id| renewals.ttl(*id).is_none());
-        let grant = |id| async move {
-            let (ttl, sent) = (wanted[&id], Instant::now());
-            let request = pb::LeaseGrantRequest { id, ttl };
-            let reply: Result<pb::LeaseGrantResponse> =
-                writes::call(session, etcd, path::GRANT, &request).await;
-            match reply {
-                Err(error) if error.says("lease already exists") => renewals.insert(id, ttl, None),
-                reply => {
-                    let granted = reply?.ttl;
-                    if granted > ttl {
-                        *renewals.least_ttl.lock() = granted;
-                    }
-                    renewals.insert(id, granted, Some(sent));
+        let mut missing = Vec::from_iter(wanted.keys().copied());
+        missing.retain(|id| self.renewals.ttl(*id).is_none());
+        let mut writes = Writes::new(&self.guarding.session, etcd, path::GRANT);
+        for (ids, later_count) in chunks(etcd, &missing) {
+            self.unfence(etcd).await?;
+            let (calls, sent) = (writes.confirm(ids.len()).await?, Instant::now());
+            let request = |&id| pb::LeaseGrantRequest {
+                id,
+                ttl: wanted[&id],
+            };
+            let messages = ids.iter().map(|id| request(id).encode_to_vec().into());
+            let replies = writes.send(calls, messages.collect(), later_count).await;
+            let noted = (ids.iter().zip(replies))
+                .map(|(id, reply)| self.note_grant(request(id), sent, reply));
+            self.end_chunk(noted.collect())?;
+        }
+        Ok(())
+    }
+
+    fn note_grant(
+        &self,
+        pb::LeaseGrantRequest { id, ttl }: pb::LeaseGrantRequest,
+        sent: Instant,
+        reply: Result<Bytes>,
+    ) -> Result<()> {
+        match reply {
+            Err(error) if error.says("lease already exists") => self.renewals.insert(id, ttl, None),
+            reply => {
+                let granted = pb::LeaseGrantResponse::decode(reply?)?.ttl;
+                if granted > ttl {
+                    *self.renewals.least_ttl.lock() = granted;
                 }
+                self.renewals.insert(id, granted, Some(sent));
             }
-            Ok(())
-        };
-        self.for_each(etcd, Vec::from_iter(missing), grant).await
+        }
+        Ok(())
     }
 
     /// Revokes those of `ids` that have no key in etcd.
     async fn revoke_unused(&mut self, etcd: &Connection, ids: Vec<i64>) -> Result<()> {
-        let (session, renewals) = (&self.guarding.session, self.renewals);
-        let revoke = |id| async move {
-            let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-            let lease: pb::LeaseTimeToLiveResponse =
-                etcd.call(path::TIME_TO_LIVE, &request).await?;
-            if !lease.keys.is_empty() {
-                return Ok(());
-            }
-            renewals.remove(id);
-            match writes::call(session, etcd, path::REVOKE, &pb::LeaseRevokeRequest { id }).await {
-                Err(error) if error.code() == Some(Code::NotFound) => Ok(()),
-                revoked => revoked.inspect_err(|_| renewals.insert(id, lease.granted_ttl, None)),
-            }
-        };
-        self.for_each(etcd, ids, revoke).await
-    }
-
-    /// Lets every call that has begun end, so that `renewals` learns of its outcome.
-    async fn for_each<F: Future<Output = Result<()>>>(
-        &mut self,
-        etcd: &Connection,
-        ids: Vec<i64>,
-        write: impl Fn(i64) -> F,
-    ) -> Result<()> {
-        for some in ids.chunks(concurrency(etcd)) {
+        let renewals = self.renewals;
+        let mut writes = Writes::new(&self.guarding.session, etcd, path::REVOKE);
+        for (ids, later_count) in chunks(etcd, &ids) {
             self.unfence(etcd).await?;
-            let results = join_all(some.iter().copied().map(&write)).await;
-            results.into_iter().collect::<Result<()>>()?;
-            *self.guarding.leases_written_at.lock() = Some(Instant::now());
+            let look_up = async |&id| -> Result<pb::LeaseTimeToLiveResponse> {
+                let request = pb::LeaseTimeToLiveRequest { id, keys: true };
+                etcd.call(path::TIME_TO_LIVE, &request).await
+            };
+            let found = join_all(ids.iter().map(look_up)).await;
+            let mut unused = Vec::new();
+            for (&id, lease) in ids.iter().zip(found) {
+                let lease = lease?;
+                unused.extend(lease.keys.is_empty().then_some((id, lease.granted_ttl)));
+            }
+            if unused.is_empty() {
+                continue;
+            }
+            let (calls, mut messages) = (writes.confirm(unused.len()).await?, Vec::new());
+            for &(id, _) in &unused {
+                renewals.remove(id);
+                messages.push(pb::LeaseRevokeRequest { id }.encode_to_vec().into());
+            }
+            let replies = writes.send(calls, messages, later_count).await;
+            let noted = unused
+                .into_iter()
+                .zip(replies)
+                .map(|((id, ttl), reply)| match reply {
+                    Err(error) if error.code() != Some(Code::NotFound) => {
+                        renewals.insert(id, ttl, None);
+                        Err(error)
+                    }
+                    _ => Ok(()),
+                });
+            self.end_chunk(noted.collect())?;
         }
         Ok(())
     }
+
+    /// Takes all `outcomes` at once, so that a failure hides no later call's from `renewals`.
+    fn end_chunk(&self, outcomes: Vec<Result<()>>) -> Result<()> {
+        outcomes.into_iter().collect::<Result<()>>()?;
+        *self.guarding.leases_written_at.lock() = Some(Instant::now());
+        Ok(())
+    }
+}
+
+/// The leases that are written at a time, and how many of the next ones to prepare meanwhile.
+fn chunks<'a>(
+    etcd: &Connection,
+    ids: &'a [i64],
+) -> impl Iterator<Item = (&'a [i64], usize)> + use<'a> {
+    let count = concurrency(etcd);
+    // The replay may hold a prepared batch, and the call that ends a preparation needs a stream.
+    let ahead_max = count.min(etcd.calls_max().saturating_sub(2 * count + 1));
+    let later = move |at: usize| ids.len().saturating_sub((at + 1) * count).min(ahead_max);
+    (ids.chunks(count).enumerate()).map(move |(at, some)| (some, later(at)))
 }

@@ -18,8 +18,7 @@ use tonic::Code;
 use super::backlog::{self, Revision};
 use super::bandwidth::{PROBE_BYTES_MAX, SendWindow, sent_bytes};
 use super::transaction::{self, BATCH_REVISIONS_MAX};
-use super::writes::{Writes, settled_at};
-use super::{renewals::Renewals, window::Guarding};
+use super::{renewals::Renewals, settling::Unanswered, window::Guarding, writes::Writes};
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK, step};
 use crate::notes::Note;
@@ -47,12 +46,12 @@ pub(super) struct Mirror<'a> {
     pub(super) recognised: Weak<Connection>,
     /// Another connection has found no fence, so etcd may be from before the cut.
     pub(super) is_doubted: bool,
-    /// `renewals` has the leases that etcd had at this time.
-    pub(super) leases_listed_at: Option<Instant>,
+    /// `renewals` has every lease of etcd, apart from `unanswered` grants.
+    pub(super) has_listed_leases: bool,
     /// The leases that were left after the last sweep.
     pub(super) swept_leases_count: usize,
-    /// Until this time, a write that had no answer may still take effect in etcd.
-    pub(super) unsettled_until: Instant,
+    /// Writes that may still take effect in etcd.
+    pub(super) unanswered: Option<Unanswered>,
     /// Read from the store, and kept between rounds. etcd may have the first ones.
     backlog: Vec<Revision>,
     /// Of this round's first call, which etcd commits like a write.
@@ -84,10 +83,7 @@ impl<'a> Mirror<'a> {
         let may_have_written = notes.iter().any(|note| note.is_set(session))
             || session.mark().mirrored_revision > session.cut_revision();
         Self {
-            unsettled_until: match may_have_written {
-                true => settled_at(session),
-                false => Instant::now(),
-            },
+            unanswered: may_have_written.then(|| Unanswered::until_now(session)),
             guarding,
             renewals,
             revision: session.shared_revision(),
@@ -96,7 +92,7 @@ impl<'a> Mirror<'a> {
             // An earlier leader may have fenced etcd without comparing it. In a rollback window,
             // `move back` would take the comparison for a client, and compares all keys itself.
             is_doubted: !session.mark().has_way_back(),
-            leases_listed_at: None,
+            has_listed_leases: false,
             swept_leases_count: 0,
             backlog: Vec::new(),
             round_trip: Duration::ZERO,
@@ -245,7 +241,9 @@ impl<'a> Mirror<'a> {
         })
         .await;
         let (mut reached, began) = (self.revision, Instant::now());
-        let replies = writes.send(calls, &request, later_count).await;
+        let replies = writes
+            .send(calls, vec![request; batch.len()], later_count)
+            .await;
         let delay = began.elapsed().saturating_sub(self.round_trip);
         self.window.adapt(sent_bytes(batch), delay);
         for reply in replies {

@@ -10,6 +10,7 @@ mod lookout;
 mod mirror;
 mod outlook;
 mod renewals;
+mod settling;
 mod strays;
 mod transaction;
 mod window;
@@ -17,5 +18,5 @@ mod writes;
 
 pub(crate) use guard::{FENCE_UNCONFIRMED, closing, is_fence_unconfirmed, run};
 pub(crate) use outlook::Pace;
-pub(crate) use renewals::{RENEWALS_IN_FLIGHT, renew_before_fence};
+pub(crate) use renewals::{renew_before_fence, renewals_in_flight};
 pub(crate) use window::{Guarding, Steering};

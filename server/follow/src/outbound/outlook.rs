@@ -76,9 +76,9 @@ impl Pace {
             bytes += sent_bytes(batch);
             known_count = leases.len();
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
-            // A grant is not prepared ahead, so it takes two.
-            trips_count +=
-                1 + 2 * (leases.len() - known_count).div_ceil(super::leases::concurrency(etcd));
+            let grants = (leases.len() - known_count).div_ceil(super::leases::concurrency(etcd));
+            // The first grants are not prepared ahead, nor is a batch without a spare stream.
+            trips_count += 1 + grants + grants.min(1) + usize::from(!etcd.can_prepare_ahead());
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;
@@ -283,7 +283,8 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     let mirrored = session.mark().mirrored_revision;
     sizes.retain(|it| it.last_revision > mirrored);
     let mut problem = slow_link(session, &etcd, sizes).await?;
-    let shortfall = |trip| renewals::shortfall(session.lease_ttls().into_values(), trip);
+    let in_flight = renewals::renewals_in_flight(&etcd);
+    let shortfall = |trip| renewals::shortfall(session.lease_ttls().into_values(), in_flight, trip);
     if problem.is_none() && shortfall(pace.round_trip).is_some() {
         // A renewal waits for no disk of etcd.
         problem = shortfall(time_upload(&etcd, 0).await?);

@@ -21,7 +21,7 @@ use crate::source::{Connection, Link, Prefer, path};
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Renewals between two looks for the most urgent ones.
 const STEP_COUNT: usize = 512;
-pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
+pub(super) const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection gives up on a call after a second more.
@@ -29,6 +29,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(4);
 
 const FEWER_LEASES: &str = "a rollback needs fewer or longer leases, a faster link, or a stop and \
     `quoinctl export --to-etcd`";
+const MORE_STREAMS: &str =
+    "before a rollback, restart etcd's members with a larger --max-concurrent-streams";
 const NOT_RENEWED: Error =
     Error::HeldBack("its leases are not all renewed yet; if this lasts, restart its leader");
 
@@ -213,7 +215,7 @@ impl Renewals {
         let limit = ANSWER_TIMEOUT.max(self.time_limit());
         let renew = |id| async move { (id, Instant::now(), timeout(limit, etcd.renew(id)).await) };
         let answers = stream::iter(ids).map(renew);
-        let mut answers = answers.buffer_unordered(RENEWALS_IN_FLIGHT);
+        let mut answers = answers.buffer_unordered(renewals_in_flight(etcd));
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
                 *self.expired.lock() = Some(id);
@@ -253,14 +255,27 @@ impl Renewals {
     }
 }
 
+/// A renewal that waited for a stream would pass for one that etcd does not answer.
+pub(crate) fn renewals_in_flight(etcd: &Connection) -> usize {
+    etcd.calls_max().clamp(1, RENEWALS_IN_FLIGHT_MAX)
+}
+
 /// Tells beforehand that leases with these `ttls` could not all be renewed at half of them.
-pub(super) fn shortfall(ttls: impl Iterator<Item = i64>, round_trip: Duration) -> Option<String> {
+pub(super) fn shortfall(
+    ttls: impl Iterator<Item = i64>,
+    in_flight: usize,
+    round_trip: Duration,
+) -> Option<String> {
     let needed: f64 = ttls.map(|ttl| 2.0 / ttl.max(1) as f64).sum();
-    let possible = RENEWALS_IN_FLIGHT as f64 / round_trip.as_secs_f64();
+    let possible = in_flight as f64 / round_trip.as_secs_f64();
+    let advice = match in_flight {
+        RENEWALS_IN_FLIGHT_MAX => FEWER_LEASES,
+        _ => MORE_STREAMS,
+    };
     (needed > possible).then(|| {
         format!(
             "the leases need {needed:.0} renewals a second in etcd, and the link allows about \
-             {possible:.0}; {FEWER_LEASES}"
+             {possible:.0}; {advice}"
         )
     })
 }
@@ -328,9 +343,11 @@ mod tests {
     }
 
     #[test]
-    fn the_round_trip_limits_the_leases() {
+    fn the_round_trip_and_the_streams_limit_the_leases() {
         let round_trip = Duration::from_millis(100);
-        assert_eq!(shortfall([15; 4500].into_iter(), round_trip), None);
-        assert!(shortfall([15; 5000].into_iter(), round_trip).is_some());
+        assert_eq!(shortfall([15; 4500].into_iter(), 64, round_trip), None);
+        assert!(shortfall([15; 5000].into_iter(), 64, round_trip).is_some());
+        let few_streams = shortfall([10; 600].into_iter(), 8, round_trip).unwrap();
+        assert!(few_streams.ends_with(MORE_STREAMS), "{few_streams}");
     }
 }

@@ -1,16 +1,15 @@
-//! Writes to etcd that cannot take effect once a later leader has begun its own.
+//! Writes that etcd cannot take once a later leader has begun its own.
 //!
 //! A leader can be frozen for any time between its last check and its send, and no comparison in a
 //! transaction tells that its keys were created and deleted since. So etcd itself must refuse a
 //! late write: it first gets the call's deadline, then a quorum confirms the leader, and only then
 //! does the message follow. A successor is elected after that, and outwaits the deadline.
+//! `settling` deals with the writes that etcd has taken, and has not answered.
 
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use prost::Message;
-use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 use crate::source::{Connection, DELIVERY_TIMEOUT, Prepared, path};
@@ -52,23 +51,26 @@ impl<'a> Writes<'a> {
         Ok(Confirmed(self.prepared.drain(..count).collect()))
     }
 
-    /// Sends `message` in each of `calls`. Meanwhile it prepares `later_count` calls, which then
-    /// cost no round trip of their own.
+    /// Sends one of `messages` in each of `calls`, and returns the replies in that order. Meanwhile
+    /// it prepares `later_count` calls, which then cost no round trip of their own.
     pub(super) async fn send(
         &mut self,
         calls: Confirmed<'a>,
-        message: &Bytes,
+        messages: Vec<Bytes>,
         later_count: usize,
     ) -> Vec<Result<Bytes>> {
+        let later_count = later_count * usize::from(self.etcd.can_prepare_ahead());
         // The next `confirm` meets a failure of the preparation again.
-        let (mut replies, _) = join(calls.send(message), self.prepare(later_count)).await;
-        let is_denied = |it: &Result<Bytes>| matches!(it, Err(Error::Denied { .. }));
-        let denied_count = replies.iter().filter(|it| is_denied(it)).count();
-        if denied_count > 0
-            && let Ok(calls) = self.log_in_and_confirm(denied_count).await
+        let (mut replies, _) = join(calls.send(messages.clone()), self.prepare(later_count)).await;
+        let denied = replies.iter_mut().zip(messages);
+        let denied = denied.filter(|(reply, _)| matches!(reply, Err(Error::Denied { .. })));
+        let (denied, messages): (Vec<_>, Vec<_>) = denied.unzip();
+        if !denied.is_empty()
+            && let Ok(calls) = self.log_in_and_confirm(denied.len()).await
         {
-            replies.retain(|it| !is_denied(it));
-            replies.extend(calls.send(message).await);
+            for (reply, second) in denied.into_iter().zip(calls.send(messages).await) {
+                *reply = second;
+            }
         }
         replies
     }
@@ -92,25 +94,9 @@ impl<'a> Writes<'a> {
 }
 
 impl Confirmed<'_> {
-    async fn send(self, message: &Bytes) -> Vec<Result<Bytes>> {
-        join_all(self.0.into_iter().map(|it| it.send(message.clone()))).await
+    async fn send(self, messages: Vec<Bytes>) -> Vec<Result<Bytes>> {
+        debug_assert_eq!(self.0.len(), messages.len());
+        let calls = self.0.into_iter().zip(messages);
+        join_all(calls.map(|(call, message)| call.send(message))).await
     }
-}
-
-/// Makes a single write.
-pub(super) async fn call<R: Message + Default>(
-    session: &Session,
-    etcd: &Connection,
-    path: &'static str,
-    request: &impl Message,
-) -> Result<R> {
-    let mut writes = Writes::new(session, etcd, path);
-    let calls = writes.confirm(1).await?;
-    let mut replies = writes.send(calls, &request.encode_to_vec().into(), 0).await;
-    Ok(R::decode(replies.pop().expect("each call has a reply")?)?)
-}
-
-/// When etcd has refused or applied every write that was confirmed by now.
-pub(super) fn settled_at(session: &Session) -> Instant {
-    Instant::now() + DEADLINE + session.proposer.timeout()
 }

@@ -125,6 +125,11 @@ impl Connection {
         self.leader_id == self.member_id
     }
 
+    /// The calls that the member takes at a time. Further ones wait.
+    pub(crate) fn calls_max(&self) -> usize {
+        self.wire.calls_max()
+    }
+
     /// Whether new calls should go to another member.
     pub(crate) fn is_broken(&self) -> bool {
         self.is_broken.load(Ordering::Relaxed)
@@ -163,13 +168,22 @@ impl Connection {
         message: Bytes,
         limit: Duration,
     ) -> BoxFuture<'_, Result<Bytes>> {
-        self.timed(limit, async move {
-            let (reply, mut rest) = self.open(path, message, None).await?;
+        self.only_reply(limit, self.open(path, message, None))
+            .boxed()
+    }
+
+    pub(super) async fn only_reply(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = Result<(Bytes, Replies)>>,
+    ) -> Result<Bytes> {
+        let reply = async {
+            let (reply, mut rest) = call.await?;
             // A call that is dropped before its trailers would reset its stream.
             rest.next().await;
             Ok(reply)
-        })
-        .boxed()
+        };
+        self.timed(limit, reply).await
     }
 
     /// Opens a stream whose first reply comes within `limit`.

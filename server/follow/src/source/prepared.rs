@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
-use futures_util::{FutureExt, StreamExt};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::connection::{CALL_TIMEOUT, Connection};
@@ -23,10 +23,15 @@ pub(crate) struct Prepared<'a> {
 }
 
 impl Connection {
-    /// How many calls a task may prepare at a time. Two tasks then leave streams for the call that
-    /// ends a preparation, and for renewals.
+    /// How many calls a task may prepare at a time. Two tasks then leave a stream for the call that
+    /// ends a preparation.
     pub(crate) fn prepared_max(&self) -> usize {
-        (self.wire.calls_max() / 3).max(1)
+        (self.calls_max() / 3).max(1)
+    }
+
+    /// Whether prepared calls may wait while others are made.
+    pub(crate) fn can_prepare_ahead(&self) -> bool {
+        self.calls_max() > 2 * self.prepared_max()
     }
 
     /// Opens `count` calls. The source refuses a message that arrives more than `deadline` after
@@ -70,12 +75,6 @@ impl Prepared<'_> {
     pub(crate) async fn send(self, message: Bytes) -> Result<Bytes> {
         // If the call has ended, its replies say why.
         let _ = self.message.send(message);
-        let reply = async {
-            let (reply, mut rest) = self.replies.await?;
-            // A call that is dropped before its trailers would reset its stream.
-            rest.next().await;
-            Ok(reply)
-        };
-        self.source.timed(self.deadline, reply).await
+        self.source.only_reply(self.deadline, self.replies).await
     }
 }

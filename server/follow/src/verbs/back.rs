@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::verb::Verb;
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK, step};
-use crate::outbound::{Guarding, Pace, RENEWALS_IN_FLIGHT, Steering};
+use crate::outbound::{Guarding, Pace, Steering, renewals_in_flight};
 use crate::{notes::Note, source::Connection};
 
 /// How long etcd's lag may fail to shrink, beyond the quiet time that precedes the first write.
@@ -118,7 +118,7 @@ impl Verb {
             ),
             Err(problem) => self.note(Kind::Warning, problem),
         }
-        let renewals = local.lessor.leases_count() / RENEWALS_IN_FLIGHT;
+        let renewals = local.lessor.leases_count() / renewals_in_flight(etcd);
         self.estimate_pause(pace.round_trip * (LAST_ROUND_CALLS + renewals as u32));
         Ok(())
     }

@@ -326,6 +326,16 @@ impl Link {
         self.dial_at(used.position).await.1
     }
 
+    /// The member of the source at an endpoint, even without a leader. `None` if the host refuses
+    /// the connection or another cluster answers, so that no such member runs there.
+    pub(crate) async fn running_member(&self, position: usize) -> Result<Option<Connection>> {
+        match self.greet(position).await {
+            Ok((member, _)) => Ok(Some(member).filter(|it| self.is_source(it))),
+            Err(Error::NotSent { .. } | Error::OwnCluster(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Whether the member serves keys by etcd's v2 API.
     pub(crate) async fn has_v2_keys(&self, position: usize) -> bool {
         let body = self.reach(position, self.source.dial.v2_keys(position));
@@ -500,6 +510,9 @@ impl Link {
             known => known,
         };
         connection.source.set_kind(kind);
+        if connection.is_etcd() && connection.calls_max() < 2 {
+            return Err(connection.not_sent("it needs a --max-concurrent-streams of at least 2"));
+        }
         if connection.is_etcd() {
             // A member that defragments or hashes can report its status, and apply nothing.
             connection.revision().await?;
