@@ -251,6 +251,9 @@ impl Checkpointer {
     }
 
     fn begin_ordered_move(&mut self) -> Result<bool, Error> {
+        if let Some(running) = &mut self.defragmentation {
+            running.move_error = None;
+        }
         let is_begun = self.begin_recycling()?;
         if let Some(recycling) = &mut self.recycling {
             recycling.is_ordered = true;

@@ -60,8 +60,6 @@ impl OpenEngine for SledOpener {
     }
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
-        sled_metadata::check_logs(&directory.join("metadata"))?;
-        super::sled_leaves::check(directory)?;
         Ok(Arc::new(SledEngine::open(directory, self.cache_bytes_max)?))
     }
 }
@@ -118,8 +116,16 @@ impl std::fmt::Debug for SledEngine {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Opening {
+    /// Only frees memory, while reads wait.
+    Trusting,
+    /// At a start and before a scrub, which must notice files that somebody has replaced.
+    Doubting,
+}
+
 impl Handles {
-    fn open(directory: &Path, cache_bytes_max: usize) -> Result<Self, Error> {
+    fn open(directory: &Path, cache_bytes_max: usize, opening: Opening) -> Result<Self, Error> {
         // sled runs its flushes on rayon's global pool: one thread leaves the
         // other cores to apply and the log. Fails when the pool exists: fine.
         let _ = rayon::ThreadPoolBuilder::new()
@@ -135,6 +141,9 @@ impl Handles {
             .flush_every_ms(Some(FLUSH_NEVER_MS))
             .zstd_compression_level(ZSTD_LEVEL);
         sled_metadata::check_logs(&directory.join("metadata"))?;
+        if opening == Opening::Doubting {
+            super::sled_leaves::check(directory)?;
+        }
         let metadata = pinned.path().join("metadata");
         sled_metadata::begin_opening(&metadata).map_err(failed("open"))?;
         sled_metadata::follow_snapshot(&metadata).map_err(failed("open"))?;
@@ -187,7 +196,7 @@ impl Handles {
 
 impl SledEngine {
     fn open(directory: &Path, cache_bytes_max: usize) -> Result<Self, Error> {
-        let handles = Handles::open(directory, cache_bytes_max)?;
+        let handles = Handles::open(directory, cache_bytes_max, Opening::Doubting)?;
         Ok(Self {
             directory: directory.to_owned(),
             cache_bytes_max,
@@ -230,7 +239,7 @@ impl SledEngine {
     }
 
     /// Closes and reopens the database: the only way to get its memory back.
-    fn recycle(&self) -> Result<(), Error> {
+    fn recycle(&self, opening: Opening) -> Result<(), Error> {
         // An opening runs the program `sync`, which waits for all disks of the machine, and
         // reads wait for the opening. So what can be written before is written before.
         rustix::fs::sync();
@@ -240,7 +249,7 @@ impl SledEngine {
             .take()
             .map_or(Ok(()), Handles::close)
             .map_err(failed("close"))?;
-        let opened = Handles::open(&self.directory, self.cache_bytes_max);
+        let opened = Handles::open(&self.directory, self.cache_bytes_max, opening);
         *handles = Some(opened.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?);
         self.written_bytes.store(0, Ordering::Relaxed);
         self.is_scanned.store(false, Ordering::Relaxed);
@@ -330,7 +339,7 @@ impl Engine for SledEngine {
     fn maintain(&self) -> Result<(), Error> {
         let is_large = self.written_bytes.load(Ordering::Relaxed) > RECYCLE_BYTES;
         if is_large || self.is_scanned.load(Ordering::Relaxed) {
-            return self.recycle();
+            return self.recycle(Opening::Trusting);
         }
         Ok(())
     }
@@ -339,7 +348,7 @@ impl Engine for SledEngine {
         // sled reuses freed slots by itself while it flushes: a second flush
         // lets it move what the first one freed.
         self.with_writer("flush", |database| database.flush().map(drop))?;
-        self.recycle()
+        self.recycle(Opening::Trusting)
     }
 
     fn displaced_file(&self) -> Option<PathBuf> {
@@ -350,7 +359,7 @@ impl Engine for SledEngine {
     }
 
     fn drop_caches(&self) -> Result<(), Error> {
-        self.recycle()?;
+        self.recycle(Opening::Doubting)?;
         #[cfg(target_os = "linux")]
         evict_files(&self.directory.join("slabs"));
         Ok(())

@@ -6,17 +6,19 @@
 //! Format as written by sled 1.0 alpha 124, little-endian. A frame of the metadata is a zstd stream
 //! of entries: the ids of a leaf and of its tree, its place or 0 once it is freed, and its lowest
 //! key. A slot is a zstd stream that begins with that key, and an optional one that ends the leaf.
+//! Its last four bytes are a checksum of the others.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use super::sled_metadata;
+use super::{EngineTable, sled_metadata};
 use crate::backend::error::Error;
 
-/// One file for each size of slot, which is its name.
-const SLABS_COUNT: usize = 78;
+/// The sizes of slots above 64 KiB, in units of 32 KiB. None of our leaves needs a later one.
+const LARGE_SLOTS: [u64; 11] = [3, 4, 5, 6, 8, 12, 16, 24, 32, 48, 64];
 /// A place is the number of a slab, from 1, above so many bits for the slot.
 const SLOT_BITS: u32 = 56;
 
@@ -27,21 +29,29 @@ struct Leaf {
     place: u64,
 }
 
-/// Reads the beginning of every leaf. What cannot be read is left to sled, which reports that.
+impl Leaf {
+    fn begins_in_values(&self) -> bool {
+        self.low_key.first() == Some(&(EngineTable::Block as u8))
+    }
+}
+
+/// Reads the leaves that a start reads: all but those that hold only values. Every checkpoint
+/// rewrites some of them. What cannot be read is left to sled, which reports that.
 ///
 /// # Errors
 ///
 /// A leaf is not where the metadata has it, or ends before the next one begins.
 pub(super) fn check(directory: &Path) -> Result<(), Error> {
     let (metadata, slabs) = (directory.join("metadata"), directory.join("slabs"));
-    let (Ok(leaves), Some(sizes)) = (leaves(&metadata), slot_sizes(&slabs)) else {
-        return Ok(());
-    };
+    let leaves = leaves(&metadata).unwrap_or_default();
     for (at, leaf) in leaves.iter().enumerate() {
-        let Ok((low_key, high_key)) = bounds(&slabs, &sizes, leaf.place) else {
+        let next = leaves.get(at + 1).filter(|it| it.tree_id == leaf.tree_id);
+        if leaf.begins_in_values() && next.is_some_and(Leaf::begins_in_values) {
+            continue;
+        }
+        let Ok((low_key, high_key)) = bounds(&slabs, leaf.place) else {
             continue;
         };
-        let next = leaves.get(at + 1).filter(|it| it.tree_id == leaf.tree_id);
         let has_gap = high_key.is_some_and(|high| next.is_none_or(|it| high < it.low_key));
         if low_key != leaf.low_key || has_gap {
             return Err(Error::Corrupt {
@@ -78,24 +88,30 @@ fn leaves(metadata: &Path) -> io::Result<Vec<Leaf>> {
     Ok(leaves)
 }
 
-/// `None` if a slab is missing, because the others' numbers are then unknown.
-fn slot_sizes(slabs: &Path) -> Option<Vec<u64>> {
-    let entries = fs::read_dir(slabs).ok()?.flatten();
-    let sizes = entries.filter_map(|it| it.file_name().to_str()?.parse().ok());
-    let mut sizes = Vec::from_iter(sizes);
-    sizes.sort_unstable();
-    (sizes.len() == SLABS_COUNT).then_some(sizes)
+/// The size of the slots in a slab, which is also the name of its file.
+fn slot_bytes(slab: usize) -> Option<u64> {
+    // Up to 64 KiB, each doubling has four steps.
+    let small = (4..=14).flat_map(|shift| (4..8).map(move |quarters| quarters << shift));
+    let mut sizes = small.take(41).chain(LARGE_SLOTS.map(|it| it << 15));
+    sizes.nth(slab)
 }
 
 /// The lowest key of the leaf at `place`, and that of its successor.
-fn bounds(slabs: &Path, sizes: &[u64], place: u64) -> io::Result<(Vec<u8>, Option<Vec<u8>>)> {
-    let size = sizes.get(((place >> SLOT_BITS) as usize).wrapping_sub(1));
-    let size = *size.ok_or(io::ErrorKind::InvalidData)?;
-    let mut slab = File::open(slabs.join(size.to_string()))?;
-    slab.seek(SeekFrom::Start(
-        size.saturating_mul(place % (1 << SLOT_BITS)),
-    ))?;
-    let mut leaf = zstd::Decoder::new(slab.take(size))?;
+fn bounds(slabs: &Path, place: u64) -> io::Result<(Vec<u8>, Option<Vec<u8>>)> {
+    let slab = ((place >> SLOT_BITS) as usize).wrapping_sub(1);
+    let size = slot_bytes(slab).ok_or(io::ErrorKind::InvalidData)?;
+    let (file, mut slot) = (
+        File::open(slabs.join(size.to_string()))?,
+        vec![0; size as usize],
+    );
+    file.read_exact_at(&mut slot, size.saturating_mul(place % (1 << SLOT_BITS)))?;
+    let (content, checksum) = slot
+        .split_last_chunk()
+        .expect("a slot has 64 bytes or more");
+    if crc32fast::hash(content) ^ 0xAF != u32::from_le_bytes(*checksum) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut leaf = zstd::Decoder::with_buffer(content)?;
     let (low_key, mut has_end) = (key(&mut leaf)?, [0]);
     leaf.read_exact(&mut has_end)?;
     let high_key = (has_end == [1]).then(|| key(&mut leaf));
@@ -118,8 +134,10 @@ fn key(from: &mut dyn Read) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::super::sled::SledOpener;
-    use super::super::{Change, EngineTable, OpenEngine, RowKey};
+    use super::super::{Change, OpenEngine, RowKey};
     use super::*;
 
     fn copy(from: &Path, to: &Path) {
@@ -127,6 +145,17 @@ mod tests {
         for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
             fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
+    }
+
+    #[test]
+    fn the_slabs_are_numbered_by_size() {
+        let (root, cache_bytes_max) = (tempfile::tempdir().unwrap(), 1 << 20);
+        let _engine = SledOpener { cache_bytes_max }.create(root.path()).unwrap();
+        let files = fs::read_dir(root.path().join("slabs")).unwrap().flatten();
+        let names = files.filter_map(|it| it.file_name().to_str()?.parse::<u64>().ok());
+        let mut sizes = Vec::from_iter(names.filter(|it| *it <= 2 << 20));
+        sizes.sort_unstable();
+        assert_eq!(Vec::from_iter((0..).map_while(slot_bytes)), sizes);
     }
 
     #[test]
@@ -140,7 +169,7 @@ mod tests {
             for round in 0..6 {
                 let engine = opener.open(&state).unwrap();
                 let keys = (0..200).map(|id| RowKey { id, part: round });
-                let rows = keys.map(|key| Change::Put(EngineTable::Block, key, "v".into()));
+                let rows = keys.map(|key| Change::Put(EngineTable::KeyRow, key, "v".into()));
                 engine.write(rows.collect()).unwrap();
                 engine.commit(b"meta").unwrap();
                 drop(engine);
@@ -150,13 +179,18 @@ mod tests {
             }
             fs::rename(&folder, &right).unwrap();
             fs::rename(&old, &folder).unwrap();
+            // A copy may have left an empty file out.
+            fs::remove_file(state.join("slabs/65536")).unwrap();
             let refusal = opener.open(&state).unwrap_err().to_string();
             assert!(refusal.contains("of different times"), "{name}: {refusal}");
 
             fs::remove_dir_all(&folder).unwrap();
             fs::rename(&right, &folder).unwrap();
             let (engine, last) = (opener.open(&state).unwrap(), RowKey { id: 199, part: 5 });
-            assert_eq!(engine.read(EngineTable::Block, last).unwrap().unwrap(), "v");
+            assert_eq!(
+                engine.read(EngineTable::KeyRow, last).unwrap().unwrap(),
+                "v"
+            );
         }
     }
 }

@@ -280,6 +280,11 @@ fn a_defragmentation_without_room_to_convert_or_to_encrypt_anew_says_so() {
         let told = wait(backend.defragment()).unwrap_err().to_string();
         assert!(told.contains(undone), "{told}");
         opener.free_bytes.store(1 << 30, Ordering::Relaxed);
+        // More room would not help against another cause.
+        opener.fails_creation.store(true, Ordering::Relaxed);
+        let told = wait(backend.defragment()).unwrap_err().to_string();
+        assert!(told.contains("create") && !told.contains("room"), "{told}");
+        opener.fails_creation.store(false, Ordering::Relaxed);
         wait(backend.defragment()).unwrap();
         // Nothing is owed any more, which also holds after a restart.
         drop(backend);

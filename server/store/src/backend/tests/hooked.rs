@@ -29,6 +29,8 @@ pub(super) struct HookedOpener {
     hook: Mutex<Option<Hook>>,
     /// What the volume has free.
     pub(super) free_bytes: AtomicU64,
+    /// Whether it cannot create an engine.
+    pub(super) fails_creation: AtomicBool,
     /// Whether the engines it created cannot read.
     pub(super) fails_reads: Arc<AtomicBool>,
 }
@@ -63,6 +65,11 @@ impl OpenEngine for HookedOpener {
     }
 
     fn create(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        if self.fails_creation.load(Ordering::Relaxed) {
+            return Err(Error::io("create", directory)(io::Error::other(
+                "a bad sector",
+            )));
+        }
         Ok(Arc::new(HookedEngine {
             inner: self.inner.create(directory)?,
             hook: self.hook.lock().clone(),
@@ -135,6 +142,7 @@ pub(super) fn hooked(kind: EngineKind) -> (Place, Arc<HookedOpener>) {
         inner: Arc::clone(&place.opener),
         hook: Mutex::default(),
         free_bytes: AtomicU64::new(u64::MAX),
+        fails_creation: AtomicBool::new(false),
         fails_reads: Arc::default(),
     });
     place.opener = Arc::clone(&opener) as Arc<dyn OpenEngine>;
