@@ -5,6 +5,8 @@ const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
 /// With less free space, the quota may count the files' size (docs/storage.md).
 pub(crate) const AMPLE_BYTES: i64 = (512 + 272) << 20;
 const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
+/// etcdctl's default timeout for a command.
+const COMMIT_WAIT_SECONDS_MAX: f64 = 5.0;
 
 /// A page in Prometheus' text format, whose samples have no timestamps.
 #[derive(Debug, Default)]
@@ -39,6 +41,11 @@ impl Metrics {
 
     pub(crate) fn has_stalled_backend(&self) -> bool {
         self.value("quoin_backend_step_seconds") > Some(BACKEND_STEP_SECONDS_MAX)
+    }
+
+    /// Whether a write has waited so long for the leader's quorum that its client has given up.
+    pub(crate) fn has_stalled_commit(&self) -> bool {
+        self.value("quoin_raft_commit_wait_seconds") > Some(COMMIT_WAIT_SECONDS_MAX)
     }
 
     pub(crate) fn member_id(&self) -> Option<u64> {

@@ -196,6 +196,13 @@ fn raft_gauges(metrics: &Metrics, member: &Arc<Scraped>) {
     // As etcd shows one that is off: dashboards divide by it, and 0 sets off their alarms.
     let quota_bytes = member.context.limits.quota_bytes.map_or(-1, signed);
     metrics.server.quota_backend_bytes.set(quota_bytes);
+    metrics.add_source(
+        SourceKind::Gauge,
+        "quoin_raft_commit_wait_seconds",
+        "How long the leader's commits wait for its quorum.",
+        &[],
+        node_reader(member, |node| node.commit_wait().as_secs_f64()),
+    );
     member.on_scrape(|metrics, member| {
         let (context, registry) = (&member.context, &member.registry);
         let status = context.node.status();

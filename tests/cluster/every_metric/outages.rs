@@ -102,6 +102,7 @@ async fn without_a_quorum(member: Target<'_>, cluster: &Cluster, position: usize
             .await;
     }
     drop(calls);
+    member.rises("quoin_raft_commit_wait_seconds").await;
     let grown = async |selector: &str, count: f64| {
         member
             .within(selector, before.sum(selector) + count..)

@@ -7,7 +7,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 use tokio::time::{sleep, timeout};
 
-use super::ctl;
+use super::{command, ctl, finish};
 use crate::every_metric::arm;
 use crate::managed::wait_logged;
 use crate::support::{Watch, get, incompressible, key, put, put_request};
@@ -105,6 +105,10 @@ async fn a_leader_is_not_ready_while_its_quorum_needs_a_follower_without_its_sna
     client.put(put_request("k", "v")).await.unwrap_err();
     let port = cluster.member(leader).unwrap().client_port;
     wait_answer(port, "/readyz", "no write commits").await;
+    let line = format!("--endpoints={} status", cluster.url(leader));
+    let (code, output, _) = finish(&mut command(&line), "");
+    assert_eq!(code, 2, "{output}");
+    assert!(output.contains("writes do not commit"), "{output}");
 }
 
 async fn wait_answer(port: u16, path: &str, text: &str) {

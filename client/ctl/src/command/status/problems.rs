@@ -88,6 +88,13 @@ impl Findings {
                 "run 'quoinctl endpoint health --cluster' if the volumes have room",
             );
         }
+        if survey.has_stalled_commit() {
+            let problem =
+                "writes do not commit, because the quorum needs a member that stores none";
+            let next = "start the members that are down; read the log of any that is behind, and \
+                        check its disk";
+            self.add("commits-stall", problem, next);
+        }
         for page in &survey.unread_pages {
             self.add(
                 "unchecked",

@@ -70,7 +70,13 @@ impl Survey {
         let is_in_doubt = self.are_disks_untried
             && answers.any(Answer::has_stalled_disk)
             && self.voters().filter(|it| it.serves()).count() <= self.voters().count() / 2;
-        !is_in_doubt && self.answers().any(|it| it.has_quorum)
+        !is_in_doubt && !self.has_stalled_commit() && self.answers().any(|it| it.has_quorum)
+    }
+
+    /// Whether other clients' writes show what a trial write would have.
+    pub(super) fn has_stalled_commit(&self) -> bool {
+        let mut serving = self.answers().filter(|it| it.has_quorum);
+        self.are_disks_untried && serving.any(|it| it.metrics.has_stalled_commit())
     }
 
     /// The member that knows best what concerns the whole cluster.
