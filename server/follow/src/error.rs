@@ -122,10 +122,11 @@ pub enum Error {
     #[error("etcd cannot take a replay now: {0}")]
     HeldBack(&'static str),
     #[error(
-        "etcd cannot take a replay now: {0} commits nothing, and may still hold an earlier write; \
-         restart that member, or remove it with `etcdctl member remove`"
+        "etcd cannot take a replay now: its member {0:x} hangs, is down or is missing from \
+         --follow, and may still hold an earlier write; bring it back, or run `etcdctl member \
+         remove {0:x}`"
     )]
-    Unsettled(String),
+    Unsettled(u64),
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
     ShortLease(i64),
     #[error(

@@ -96,18 +96,37 @@ async fn replicating(etcd_members_count: usize) -> (Cluster, Cluster) {
 #[tokio::test]
 async fn a_member_that_may_hold_a_write_stops_the_replay_until_it_is_gone() {
     let (mut etcd, mut quoin) = replicating(3).await;
-    let frozen = (etcd.wait_leader().await.unwrap() + 1) % 3;
+    let (sound, frozen) = (0, 1 + etcd.wait_leader().await.unwrap() % 2);
+    let frozen_id = etcd.member_id(frozen, frozen).await.unwrap();
     etcd.process(frozen).unwrap().pause().unwrap();
     restart(&mut quoin, &[]).await;
     put(&quoin, 0, "second", "v").await;
-    let held = format!("{} commits nothing", etcd.url(frozen));
+    let held = format!("etcdctl member remove {frozen_id:x}");
     problem(&quoin, &held).await;
-    let sound = (frozen + 1) % 3;
     assert_eq!(get(&etcd, sound, "second").await, None);
 
+    // A closed port lets reverse replication go on, but no rollback.
     etcd.kill(frozen).unwrap();
-    force(&quoin, Verb::Back).await;
-    assert!(get(&etcd, sound, "second").await.is_some());
+    eventually(&etcd, "get second --consistency=s --keys-only", "second").await;
+    let back = force(&quoin, Verb::Back);
+    tokio::pin!(back);
+    tokio::select! {
+        () = &mut back => panic!("the rollback has ended beside a member that may be stopping"),
+        _ = problem(&quoin, &held) => {}
+    }
+    etcd.remove_member(sound, frozen).await.unwrap();
+    back.await;
+}
+
+#[tokio::test]
+async fn a_removed_member_that_is_still_in_follow_stops_no_rollback() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(3)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    etcd.remove_member(0, 2).await.unwrap();
+    etcd.kill(2).unwrap();
+    put(&quoin, 0, "new", "v").await;
+    let back = ctl(&quoin, "move back --yes --max-pause=20s").unwrap();
+    assert!(back.contains("etcd has every change"), "{back}");
 }
 
 #[tokio::test]

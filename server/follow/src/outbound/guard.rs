@@ -149,11 +149,17 @@ impl Mirror<'_> {
             // Reverse replication leaves the fence up until the first write.
             self.renewals.check_alive()?;
         }
-        if let Some(unanswered) = self.unanswered {
+        if let Some(unanswered) = self.unanswered.filter(|it| it.stops_replay(self.guarding)) {
             // Behind later revisions, such a write could create its keys a second time.
-            Box::pin(unanswered.settle(self.guarding, &etcd)).await?;
-            // The next round finds the revisions and the leases that they have made.
-            (self.unanswered, self.has_listed_leases) = (None, false);
+            tokio::select! {
+                biased;
+                settled = Box::pin(unanswered.settle(self.guarding, &etcd)) => {
+                    // The next round finds the revisions and the leases that they have made.
+                    (self.unanswered, self.has_listed_leases) = (settled?, false);
+                }
+                // `move back` may have given up, and a hung member must not delay the fence.
+                () = self.guarding.wake.notified() => {}
+            }
             return Ok(Progress::Behind);
         }
         let is_returning = session.phase() == MovePhase::Returning;
@@ -170,7 +176,7 @@ impl Mirror<'_> {
             Progress::Current if is_returning => self.hand_over(&etcd).await?,
             Progress::Current => {
                 if matches!(*self.guarding.steering.lock(), Steering::Rehearsing { .. }) {
-                    self.renewals.renew_all(session).await?;
+                    self.renew_all().await?;
                 }
                 session.note_current(began);
             }
@@ -191,11 +197,20 @@ impl Mirror<'_> {
         Ok(())
     }
 
+    /// Gives up if the next round has to raise the fence.
+    async fn renew_all(&self) -> Result<()> {
+        let may_go_on = || match self.guarding.may_write() {
+            true => self.renewals.check_timely(),
+            false => Err(Error::HeldBack("`move back` has ended")),
+        };
+        (self.renewals.renew_all(&self.guarding.session, may_go_on)).await
+    }
+
     /// If etcd is still fenced, the next session lifts the fence once `Following` is committed.
     async fn hand_over(&self, etcd: &Connection) -> Result<()> {
         let session = &self.guarding.session;
         // This cluster has promised whole TTLs until it held the renewals.
-        self.renewals.renew_all(session).await?;
+        self.renew_all().await?;
         let is_short = |(id, ttl): &(i64, i64)| self.renewals.ttl(*id) < Some(*ttl);
         if let Some((id, _)) = session.lease_ttls().into_iter().find(is_short) {
             return Err(Error::ShortLease(id));

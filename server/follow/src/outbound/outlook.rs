@@ -279,7 +279,6 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
     let backlog = session.revision() - session.mark().mirrored_revision;
     let time = pace.rollback_time(backlog as f64);
     session.set_concern(Concern::Pace, time.clone().err());
-    (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
     let mirrored = session.mark().mirrored_revision;
     sizes.retain(|it| it.last_revision > mirrored);
     let mut problem = slow_link(session, &etcd, sizes).await?;
@@ -289,6 +288,8 @@ async fn forecast(session: &Session, sizes: &mut Sizes) -> Result<()> {
         // A renewal waits for no disk of etcd.
         problem = shortfall(time_upload(&etcd, 0).await?);
     }
+    let time = time.ok().filter(|_| problem.is_none());
+    (session.figures).send_modify(|figures| figures.rollback_time = time);
     session.set_concern(Concern::SlowLink, problem);
     // The replay compacts etcd too, so at least these revisions must fit.
     let compacted = session.store.compact_revision();

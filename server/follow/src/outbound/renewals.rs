@@ -3,6 +3,7 @@
 //! The fence refuses expiries, but etcd renews no lease that has run out behind it. Only a new
 //! leader of etcd gives such a lease its TTL again.
 
+use std::iter::Peekable;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
@@ -19,13 +20,17 @@ use crate::session::Session;
 use crate::source::{Connection, Link, Prefer, path};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// Renewals between two looks for the most urgent ones.
-const STEP_COUNT: usize = 512;
+/// Round trips between two looks for the most urgent leases.
+const STEP_TRIPS: usize = 8;
 pub(super) const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection gives up on a call after a second more.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(4);
+
+/// Shares of a TTL, in sixths.
+const THIRD: u32 = 2;
+const HALF: u32 = 3;
 
 const FEWER_LEASES: &str = "a rollback needs fewer or longer leases, a faster link, or a stop and \
     `quoinctl export --to-etcd`";
@@ -47,6 +52,8 @@ pub(super) struct Renewals {
     is_overdue: AtomicBool,
     /// Of the last call that etcd has answered, or longer after calls that it has not.
     round_trip: Mutex<Duration>,
+    /// Held for a pass, so that the guard's renewals take no stream from more urgent ones.
+    turn: tokio::sync::Mutex<()>,
     /// The passes of renewals that have begun, and that have ended.
     passes_counts: [AtomicU64; 2],
 }
@@ -72,10 +79,10 @@ impl Lease {
         }
     }
 
-    /// Whether so many thirds of the TTL may have passed.
-    fn has_used(&self, thirds: u32) -> bool {
+    /// Whether so many sixths of the TTL may have passed.
+    fn has_used(&self, sixths: u32) -> bool {
         self.renewed.is_none_or(|at| {
-            at.elapsed() > Duration::from_secs(self.ttl.unsigned_abs()) / 3 * thirds
+            at.elapsed() > Duration::from_secs(self.ttl.unsigned_abs()) / 6 * sixths
         })
     }
 }
@@ -99,7 +106,12 @@ impl Renewals {
 
     /// Succeeds if every lease has a third of its TTL left.
     pub(super) fn check_fresh(&self) -> Result<()> {
-        match self.leases.lock().values().any(|lease| lease.has_used(2)) {
+        match self
+            .leases
+            .lock()
+            .values()
+            .any(|lease| lease.has_used(2 * THIRD))
+        {
             true => Err(NOT_RENEWED),
             false => Ok(()),
         }
@@ -125,29 +137,56 @@ impl Renewals {
         (begun == ended && self.expired.lock().is_none()).then_some(ended)
     }
 
-    /// Gives every lease its whole TTL, the shortest last.
-    pub(super) async fn renew_all(&self, session: &Session) -> Result<()> {
-        let mut ids = self.ids();
-        ids.sort_by_cached_key(|id| Reverse(self.ttl(*id)));
-        self.renew(session, ids).await
+    /// Renews every lease, the shortest last, for as long as it `may_go_on`.
+    pub(super) async fn renew_all(
+        &self,
+        session: &Session,
+        may_go_on: impl Fn() -> Result<()>,
+    ) -> Result<()> {
+        let (began, mut ids) = (Some(Instant::now()), self.ids());
+        let order = |it: &Lease| (Reverse(it.ttl), it.deadline);
+        ids.sort_by_cached_key(|id| self.leases.lock().get(id).map(order));
+        let is_wanted = |it: &Lease| it.renewed <= began || it.has_used(THIRD);
+        let wanted = |id: &i64| self.leases.lock().get(id).is_some_and(is_wanted);
+        let mut rest = ids.into_iter().filter(wanted).peekable();
+        loop {
+            may_go_on()?;
+            if let Ok(_turn) = timeout(LOOK_INTERVAL, self.turn.lock()).await
+                && !self.renew(session, &mut rest).await?
+            {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs until dropped.
     pub(super) async fn run(&self, session: &Session) -> Infallible {
         while session.mark().has_way_back() {
-            let due = self.due();
-            let is_behind = due.len() == STEP_COUNT;
-            // A failure shows as a lease that is not fresh.
-            let is_answered = self.renew(session, due).await.is_ok();
-            let overload = self.overload();
-            self.is_overdue.store(overload.is_some(), Ordering::Relaxed);
-            session.set_concern(Concern::Renewals, overload.filter(|_| is_answered));
-            if !is_answered || !is_behind {
+            if !self.take_turn(session).await {
                 sleep(LOOK_INTERVAL).await;
             }
         }
         session.set_concern(Concern::Renewals, None);
         std::future::pending().await
+    }
+
+    /// Renews due leases until none has used half of its TTL. Returns whether more are due.
+    async fn take_turn(&self, session: &Session) -> bool {
+        let _turn = self.turn.lock().await;
+        loop {
+            // A failure shows as a lease that is not fresh.
+            let renewed = self
+                .renew(session, &mut self.due().into_iter().peekable())
+                .await;
+            let overload = self.overload();
+            self.is_overdue.store(overload.is_some(), Ordering::Relaxed);
+            session.set_concern(Concern::Renewals, overload.filter(|_| renewed.is_ok()));
+            let is_behind = renewed.unwrap_or(false);
+            let is_urgent = || self.leases.lock().values().any(|it| it.has_used(HALF));
+            if !is_behind || !is_urgent() || !session.mark().has_way_back() {
+                return is_behind;
+            }
+        }
     }
 
     /// Opens a connection for renewals beside `replayed`, if there is none and the member answers.
@@ -160,7 +199,7 @@ impl Renewals {
     /// Reports leases that were left too long.
     fn overload(&self) -> Option<String> {
         let is_late = |it: &&Lease| match it.renewed {
-            Some(_) => it.has_used(2),
+            Some(_) => it.has_used(2 * THIRD),
             None => it.deadline < Instant::now(),
         };
         let count = self.leases.lock().values().filter(is_late).count();
@@ -176,18 +215,20 @@ impl Renewals {
         let leases = self.leases.lock();
         let mut due: Vec<_> = leases
             .iter()
-            .filter(|(_, lease)| lease.has_used(1))
+            .filter(|(_, lease)| lease.has_used(THIRD))
             .collect();
         due.sort_by_key(|(_, lease)| lease.deadline);
-        due.into_iter()
-            .map(|(id, _)| *id)
-            .take(STEP_COUNT)
-            .collect()
+        due.into_iter().map(|(id, _)| *id).collect()
     }
 
-    async fn renew(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
-        if ids.is_empty() && self.expired.lock().is_none() {
-            return Ok(());
+    /// Renews the first of `ids`. Returns whether any are left.
+    async fn renew(
+        &self,
+        session: &Session,
+        ids: &mut Peekable<impl Iterator<Item = i64> + Send>,
+    ) -> Result<bool> {
+        if ids.peek().is_none() && self.expired.lock().is_none() {
+            return Ok(false);
         }
         self.passes_counts[0].fetch_add(1, Ordering::Relaxed);
         let had_answers = self.expired.lock().is_none();
@@ -199,10 +240,14 @@ impl Renewals {
         if renewed.is_err() && !is_first_timeout {
             self.bypass.close();
         }
-        renewed
+        renewed.map(|()| ids.peek().is_some())
     }
 
-    async fn renew_each(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
+    async fn renew_each(
+        &self,
+        session: &Session,
+        ids: &mut (dyn Iterator<Item = i64> + Send),
+    ) -> Result<()> {
         let etcd = &self.bypass.connection(session.link()?).await?;
         let expired = *self.expired.lock();
         if let Some(id) = expired {
@@ -214,8 +259,9 @@ impl Renewals {
         }
         let limit = ANSWER_TIMEOUT.max(self.time_limit());
         let renew = |id| async move { (id, Instant::now(), timeout(limit, etcd.renew(id)).await) };
-        let answers = stream::iter(ids).map(renew);
-        let mut answers = answers.buffer_unordered(renewals_in_flight(etcd));
+        let in_flight = renewals_in_flight(etcd);
+        let step = Vec::from_iter(ids.take(STEP_TRIPS * in_flight));
+        let mut answers = stream::iter(step).map(renew).buffer_unordered(in_flight);
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
                 *self.expired.lock() = Some(id);
@@ -287,7 +333,7 @@ pub(crate) async fn renew_before_fence(session: &Session) -> Result<()> {
     for (id, ttl) in session.lease_ttls() {
         renewals.insert(id, ttl, None);
     }
-    renewals.renew_all(session).await
+    renewals.renew_all(session, || Ok(())).await
 }
 
 /// Moves etcd's leadership, which gives every lease its whole TTL.
@@ -316,7 +362,7 @@ mod tests {
     fn many_short_leases_starve_no_long_one() {
         let renewals = Renewals::default();
         let ago = |seconds| Some(Instant::now() - Duration::from_secs(seconds));
-        for id in 1..=STEP_COUNT as i64 {
+        for id in 1..=512 {
             renewals.insert(id, 60, ago(21));
             renewals.insert(-id, 3600, None);
         }

@@ -70,14 +70,17 @@ impl Guarding {
             && (is_asked || Note::ReverseReplication.is_set(&self.session))
     }
 
-    pub(super) async fn lift_fence(&self, etcd: &Connection) -> Result<()> {
-        let is_forced = match *self.steering.lock() {
+    pub(super) fn is_forced(&self) -> bool {
+        match *self.steering.lock() {
             Steering::Idle => false,
             Steering::CatchingUp { is_forced } | Steering::Rehearsing { is_forced } => is_forced,
-        };
+        }
+    }
+
+    pub(super) async fn lift_fence(&self, etcd: &Connection) -> Result<()> {
         // `move back` has looked for clients before it held the writes.
-        if !is_forced && self.session.phase() != MovePhase::Returning {
-            self.check_quiet().await?;
+        if !self.is_forced() && self.session.phase() != MovePhase::Returning {
+            self.check_quiet(etcd).await?;
         }
         step(|| {
             failpoint!("move-back-before-lift");
@@ -110,12 +113,21 @@ impl Guarding {
 
     /// The wait of one request timeout also outlasts the writes that members forwarded before the
     /// cut.
-    async fn check_quiet(&self) -> Result<()> {
+    async fn check_quiet(&self, etcd: &Connection) -> Result<()> {
         let all = self.take_census().await?;
+        let mut is_complete = !all.contains(&None);
+        if !is_complete {
+            // An endpoint may be that of a member which the operator has removed.
+            let members = self.session.link()?.connect_all().await;
+            let voters = etcd.voters().await?;
+            let counted = members.iter().filter(|it| all[it.position].is_some());
+            let counted = Vec::from_iter(counted.map(|it| it.member_id));
+            is_complete = voters.iter().all(|it| counted.contains(&it.id));
+        }
         let is_recent =
             |(_, since): &(_, Instant)| since.elapsed() < self.session.proposer.timeout();
-        Err(Error::HeldBack(if all.contains(&None) {
-            "the /metrics of a member cannot be read, so it may have clients"
+        Err(Error::HeldBack(if !is_complete {
+            "the /metrics of a member cannot be read, so it may have clients; start or remove it"
         } else if all.iter().flatten().any(|it| it.watch_streams > 0) {
             "a client still watches it; point that client at this cluster"
         } else if self.refusals.lock().values().any(is_recent) {

@@ -327,8 +327,8 @@ impl Link {
     }
 
     /// The member of the source at an endpoint, even without a leader. `None` if the host refuses
-    /// the connection or another cluster answers, so that no such member runs there.
-    pub(crate) async fn running_member(&self, position: usize) -> Result<Option<Connection>> {
+    /// the connection or another cluster answers.
+    pub(crate) async fn listening_member(&self, position: usize) -> Result<Option<Connection>> {
         match self.greet(position).await {
             Ok((member, _)) => Ok(Some(member).filter(|it| self.is_source(it))),
             Err(Error::NotSent { .. } | Error::OwnCluster(_)) => Ok(None),
