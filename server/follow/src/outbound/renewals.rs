@@ -19,9 +19,8 @@ use crate::member::Concern;
 use crate::session::Session;
 use crate::source::{Connection, Link, Prefer, path};
 
+/// Between two looks for the most urgent leases, apart from the round trip that is under way.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// Round trips between two looks for the most urgent leases.
-const STEP_TRIPS: usize = 8;
 pub(super) const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,12 +105,7 @@ impl Renewals {
 
     /// Succeeds if every lease has a third of its TTL left.
     pub(super) fn check_fresh(&self) -> Result<()> {
-        match self
-            .leases
-            .lock()
-            .values()
-            .any(|lease| lease.has_used(2 * THIRD))
-        {
+        match self.leases.lock().values().any(|it| it.has_used(2 * THIRD)) {
             true => Err(NOT_RENEWED),
             false => Ok(()),
         }
@@ -259,9 +253,8 @@ impl Renewals {
         }
         let limit = ANSWER_TIMEOUT.max(self.time_limit());
         let renew = |id| async move { (id, Instant::now(), timeout(limit, etcd.renew(id)).await) };
-        let in_flight = renewals_in_flight(etcd);
-        let step = Vec::from_iter(ids.take(STEP_TRIPS * in_flight));
-        let mut answers = stream::iter(step).map(renew).buffer_unordered(in_flight);
+        let answers = stream::iter(until_next_look(ids)).map(renew);
+        let mut answers = answers.buffer_unordered(renewals_in_flight(etcd));
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
                 *self.expired.lock() = Some(id);
@@ -299,6 +292,12 @@ impl Renewals {
         *self.round_trip.lock() = began.elapsed();
         Ok(answer??.is_some_and(|lease| lease.ttl <= 0))
     }
+}
+
+/// Leaves the rest of `ids` for a later pass, because a short lease may have become due.
+fn until_next_look(mut ids: impl Iterator<Item = i64>) -> impl Iterator<Item = i64> {
+    let end = Instant::now() + LOOK_INTERVAL;
+    std::iter::from_fn(move || (Instant::now() < end).then(|| ids.next())?)
 }
 
 /// A renewal that waited for a stream would pass for one that etcd does not answer.
@@ -370,6 +369,14 @@ mod tests {
         renewals.insert(0, 90, ago(70));
         assert_eq!(renewals.due()[..2], [0, 1]);
         assert!(renewals.overload().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn on_a_slow_link_a_pass_takes_one_round_trip_and_skips_no_lease() {
+        let (mut ids, round_trip) = (0..600, Duration::from_millis(600));
+        let pass = stream::iter(until_next_look(&mut ids)).map(|_| sleep(round_trip));
+        assert_eq!(pass.buffer_unordered(64).count().await, 64);
+        assert_eq!(ids.next(), Some(64));
     }
 
     #[tokio::test(start_paused = true)]
