@@ -1,4 +1,4 @@
-//! A write of a rollback reaches etcd's log long after its leader has been replaced.
+//! A write or a fence reaches etcd's log long after its caller has given up.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, tcp::OwnedWriteHalf};
 
 use super::support::{assert_same, ctl, eventually, force, grant, pair, problem, restart};
+use crate::every_metric::arm;
 use crate::support::{CALM, get, put};
 
 const KEY: &str = "created-and-deleted";
@@ -138,4 +139,21 @@ async fn a_lease_whose_grant_arrives_late_is_revoked() {
     grant(&etcd, 600);
     force(&quoin, Verb::Back).await;
     assert_eq!(ctl(&etcd, "lease list").unwrap(), "found 0 leases");
+}
+
+#[tokio::test]
+async fn an_abort_confirms_no_lifted_fence_beside_a_member_that_may_still_raise_it() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(3)), 1).await;
+    arm(&quoin, 0, "move-before-drain", "sleep(3000)").await;
+    let failed = ctl(&quoin, "move cut --yes --force --max-pause=1s").unwrap_err();
+    assert!(failed.contains("has no fence of its own"), "{failed}");
+
+    let down_id = etcd.member_id(2, 2).await.unwrap();
+    etcd.kill(2).unwrap();
+    let doubt = format!("its member {down_id:x} hangs or is down");
+    eventually(&quoin, "move abort", &doubt).await;
+    let refusal = ctl(&quoin, "move abort").unwrap_err();
+    assert!(!refusal.contains("has no fence"), "{refusal}");
+    etcd.start_member(2).unwrap();
+    eventually(&quoin, "move abort", "has no fence of its own").await;
 }

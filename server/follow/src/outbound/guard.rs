@@ -260,7 +260,11 @@ impl Mirror<'_> {
         })
         .await;
         session.confirm().await?;
-        fence.raise(etcd).await?;
+        if let Err(error) = fence.raise(etcd).await {
+            // After a rollback the operator may stop this cluster, and nobody would lift it.
+            self.unanswered = Some(Unanswered::until_now(session));
+            return Err(error);
+        }
         tracing::warn!("etcd was not fenced; raised the alarm CORRUPT there again");
         self.is_fenced = true;
         Ok(())

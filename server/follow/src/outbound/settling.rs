@@ -1,18 +1,13 @@
-//! Makes sure that no member of etcd still holds a write that had no answer.
-//!
-//! A member that has taken a write passes it on whenever it can, whatever the call's deadline: a
-//! follower when its disk returns, and a former leader when it wakes. Each keeps its proposals in
-//! order, so it holds none once it has committed a later one. A closed port proves nothing, because
-//! etcd closes it at SIGTERM, and then waits for its disk.
+//! Holds the replay back while an earlier write that had no answer may still take effect.
 
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::window::{Guarding, Steering};
 use super::writes::DEADLINE;
 use crate::error::{Error, Result};
 use crate::session::Session;
-use crate::source::{Connection, fence};
+use crate::source::Connection;
+use crate::source::barrier::{self, Cause};
 
 /// Writes to etcd whose outcome is unknown.
 #[derive(Clone, Copy, Debug)]
@@ -48,29 +43,16 @@ impl Unanswered {
                 "the leader outwaits earlier writes that had no answer",
             ));
         }
-        let (link, voters) = (guarding.session.link()?, etcd.voters().await?);
-        let clear = async |position| -> Result<Option<u64>> {
-            let Some(member) = link.listening_member(position).await? else {
-                return Ok(None);
-            };
-            if voters.iter().any(|it| it.id == member.member_id) {
-                // etcd reads its alarms through the log, also behind the fence.
-                fence::alarms(&member).await?;
-            }
-            Ok(Some(member.member_id))
-        };
-        let outcomes = join_all((0..link.source.endpoints.len()).map(clear)).await;
-        let is_cleared = |id| outcomes.iter().flatten().any(|it| *it == Some(id));
-        let Some(missed) = voters.iter().find(|it| !is_cleared(it.id)) else {
+        let Some(missed) = barrier::commit_through_all(guarding.session.link()?, etcd).await?
+        else {
             return Ok(None);
         };
-        self.is_unlikely = outcomes.iter().all(Result::is_ok);
-        let is_unlisted = outcomes.iter().all(|it| matches!(it, Ok(Some(_))));
-        if is_unlisted && guarding.is_forced() {
+        if missed.cause == Cause::Unlisted && guarding.is_forced() {
             return Ok(None);
         }
+        self.is_unlikely = missed.cause != Cause::Hung;
         match self.stops_replay(guarding) {
-            true => Err(Error::Unsettled(missed.id)),
+            true => Err(Error::Unsettled(missed.member_id)),
             false => Ok(Some(self)),
         }
     }

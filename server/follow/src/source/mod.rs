@@ -8,6 +8,7 @@ mod prepared;
 mod wire;
 
 mod auth;
+pub(crate) mod barrier;
 pub(crate) mod census;
 pub(crate) mod fence;
 mod outliers;
