@@ -6,6 +6,7 @@ mod comparison;
 mod cut;
 mod jobs;
 mod manual;
+mod unfenced;
 mod verb;
 
 pub(crate) use jobs::Jobs;

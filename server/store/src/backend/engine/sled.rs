@@ -118,9 +118,9 @@ impl std::fmt::Debug for SledEngine {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Opening {
-    /// Only frees memory, while reads wait.
+    /// The engine reopens only to free memory, and reads wait for that.
     Trusting,
-    /// At a start and before a scrub, which must notice files that somebody has replaced.
+    /// A start or a scrub opens the files, which an operator may have replaced by older ones.
     Doubting,
 }
 
