@@ -123,8 +123,8 @@ pub enum Error {
     HeldBack(&'static str),
     #[error(
         "etcd cannot take a replay now: its member {0:x} hangs, is down or is missing from \
-         --follow, and may still hold an earlier write; bring it back, or run `etcdctl member \
-         remove {0:x}`"
+         --follow, and may still hold an earlier write; bring it back, add it to --follow, or run \
+         `etcdctl member remove {0:x}`"
     )]
     Unsettled(u64),
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
