@@ -123,8 +123,11 @@ async fn a_member_that_may_hold_a_write_stops_the_replay_until_it_is_gone() {
 async fn a_removed_member_that_is_still_in_follow_stops_no_rollback() {
     let (mut etcd, quoin) = pair(as_etcd(Options::new(3)), 1).await;
     force(&quoin, Verb::Cut).await;
-    etcd.remove_member(0, 2).await.unwrap();
-    etcd.kill(2).unwrap();
+    // The idle connection for commands leads to etcd's leader.
+    let leader = etcd.wait_leader().await.unwrap();
+    etcd.remove_member((leader + 1) % 3, leader).await.unwrap();
+    etcd.kill(leader).unwrap();
+    etcd.wait_leader().await.unwrap();
     put(&quoin, 0, "new", "v").await;
     let back = ctl(&quoin, "move back --yes --max-pause=20s").unwrap();
     assert!(back.contains("etcd has every change"), "{back}");

@@ -240,7 +240,7 @@ impl Verb {
             return Ok((vec![link.connect(Prefer::Follower).await?], true));
         }
         let mut members = Vec::new();
-        let listed = link.shared().await?.members().await?;
+        let listed = link.shared_now().await?.members().await?;
         let voters_count = listed.iter().filter(|it| !it.is_learner).count();
         for member in listed {
             let name = name_of(&member);

@@ -130,7 +130,7 @@ impl Verb {
             .link
             .as_ref()
             .filter(|_| self.local.has_diverged())?;
-        let source = link.shared().await.ok()?;
+        let source = link.shared_now().await.ok()?;
         let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
         Some(
             status.phase() == MovePhase::Following
@@ -176,7 +176,7 @@ impl Verb {
     /// Whether a standby of this cluster or of its source is known to have been promoted.
     async fn note_rival(&mut self, is_source_answering: bool) -> bool {
         let sibling = async || {
-            let source = self.local.link.as_ref()?.shared().await.ok()?;
+            let source = self.local.link.as_ref()?.shared_now().await.ok()?;
             let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
             let text = "another standby of the source was promoted; unless that is lost, stop \
                         here, and follow it from empty data directories";

@@ -150,10 +150,15 @@ impl Link {
         self.shared_after(REDIAL_PAUSE).await
     }
 
-    /// The same for an operator's command, which may follow the source's restart at once. It does
-    /// not fail for a dial that began before it.
+    /// The same for an operator's command, which may follow a member's stop or restart at once. It
+    /// fails neither for a dial that began before it, nor for an idle connection that has ended.
     pub(crate) async fn shared_now(&self) -> Result<Arc<Connection>> {
-        self.shared_after(Duration::ZERO).await
+        let open = self.shared_after(Duration::ZERO).await?;
+        match open.call::<()>(path::STATUS, &()).await {
+            Err(_) if open.is_broken() => self.shared_after(Duration::ZERO).await,
+            // The command's own call reports a refusal.
+            _ => Ok(open),
+        }
     }
 
     /// Dials again only `pause` after a failed dial.
