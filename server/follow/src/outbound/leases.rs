@@ -163,8 +163,8 @@ fn chunks<'a>(
     ids: &'a [i64],
 ) -> impl Iterator<Item = (&'a [i64], usize)> + use<'a> {
     let count = concurrency(etcd);
-    // The replay may hold a prepared batch, and the call that ends a preparation needs a stream.
-    let ahead_max = count.min(etcd.calls_max().saturating_sub(2 * count + 1));
+    // The replay may hold a prepared batch too.
+    let ahead_max = count.min(etcd.ahead_max(2 * count));
     let later = move |at: usize| ids.len().saturating_sub((at + 1) * count).min(ahead_max);
     (ids.chunks(count).enumerate()).map(move |(at, some)| (some, later(at)))
 }

@@ -78,7 +78,8 @@ impl Pace {
             leases.extend(batch.iter().flat_map(backlog::Revision::leases));
             let grants = (leases.len() - known_count).div_ceil(super::leases::concurrency(etcd));
             // The first grants are not prepared ahead, nor is a batch without a spare stream.
-            trips_count += 1 + grants + grants.min(1) + usize::from(!etcd.can_prepare_ahead());
+            let lacks_stream = etcd.ahead_max(etcd.prepared_max()) == 0;
+            trips_count += 1 + grants + grants.min(1) + usize::from(lacks_stream);
         }
         let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
         let upload = byte_seconds * bytes as f64 / sample.len().max(1) as f64;

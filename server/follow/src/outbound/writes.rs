@@ -52,14 +52,14 @@ impl<'a> Writes<'a> {
     }
 
     /// Sends one of `messages` in each of `calls`, and returns the replies in that order. Meanwhile
-    /// it prepares `later_count` calls, which then cost no round trip of their own.
+    /// it prepares up to `later_count` calls, which then cost no round trip of their own.
     pub(super) async fn send(
         &mut self,
         calls: Confirmed<'a>,
         messages: Vec<Bytes>,
         later_count: usize,
     ) -> Vec<Result<Bytes>> {
-        let later_count = later_count * usize::from(self.etcd.can_prepare_ahead());
+        let later_count = later_count.min(self.etcd.ahead_max(self.etcd.prepared_max()));
         // The next `confirm` meets a failure of the preparation again.
         let (mut replies, _) = join(calls.send(messages.clone()), self.prepare(later_count)).await;
         let denied = replies.iter_mut().zip(messages);

@@ -29,9 +29,10 @@ impl Connection {
         (self.calls_max() / 3).max(1)
     }
 
-    /// Whether prepared calls may wait while others are made.
-    pub(crate) fn can_prepare_ahead(&self) -> bool {
-        self.calls_max() > 2 * self.prepared_max()
+    /// How many prepared calls may wait while `held_count` other calls hold their streams. The call
+    /// that ends a preparation needs one too.
+    pub(crate) fn ahead_max(&self, held_count: usize) -> usize {
+        self.calls_max().saturating_sub(held_count + 1)
     }
 
     /// Opens `count` calls. The source refuses a message that arrives more than `deadline` after
