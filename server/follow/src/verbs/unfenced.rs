@@ -58,23 +58,24 @@ impl Verb {
     /// Why a member of etcd may still raise a fence, which only a running leader here would lift.
     async fn late_fence_doubt(&self) -> Option<String> {
         let (local, fence) = (&self.local, Fence::of(&self.local.mark()));
+        let mut is_seen = false;
         let checked = async {
             let (link, etcd) = (local.link()?, local.link()?.shared_now().await?);
             let missed = barrier::commit_through_all(link, &etcd).await?;
             // The session's next poll lifts a fence that was ahead of the barrier.
             while !fence.sort_alarms(&etcd).await?.0.is_empty() {
+                is_seen = true;
                 sleep(TICK / 4).await;
             }
             Result::Ok(missed.filter(|it| it.cause != Cause::Unlisted))
         };
-        match within(2 * SESSION_TIMEOUT, "etcd's members", checked)
-            .await
-            .flatten()
-        {
+        let checked = within(2 * SESSION_TIMEOUT, "etcd's members", checked).await;
+        match checked.flatten() {
             Ok(missed) => Some(format!(
                 "its member {:x} hangs or is down",
                 missed?.member_id
             )),
+            Err(_) if is_seen => Some("it has one that is not lifted yet".to_owned()),
             Err(error) => Some(format!("it could not be asked ({})", error_chain(&error))),
         }
     }
