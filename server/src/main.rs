@@ -74,11 +74,7 @@ fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
         Ok(End::Signal(signal)) => signal.end_process(),
         Ok(End::Itself(MemberEnd::Removed)) => ExitCode::SUCCESS,
         Ok(End::Itself(MemberEnd::Failed(reason))) => {
-            tracing::error!(
-                severity = "fatal",
-                error = reason,
-                "the member cannot go on"
-            );
+            say_failed(&reason);
             ExitCode::FAILURE
         }
         Err(StartFailure { summary, error }) => {
@@ -241,8 +237,31 @@ async fn supervise(
             // Not by returning: what would be dropped may wait for the disk that hangs.
             signal.end_process()
         }
+        reason = overdue_failure(&end) => {
+            say_failed(reason);
+            logs::flush();
+            std::process::exit(1)
+        }
     }
     Ok(end)
+}
+
+/// Returns the reason of a failure once its shutdown is overdue. The cause may hold a thread for
+/// ever, and no supervisor restarts a member that stays.
+async fn overdue_failure(end: &End) -> &str {
+    let End::Itself(MemberEnd::Failed(reason)) = end else {
+        return std::future::pending().await;
+    };
+    tokio::time::sleep(FAILED_SHUTDOWN_MAX).await;
+    reason
+}
+
+fn say_failed(reason: &str) {
+    tracing::error!(
+        severity = "fatal",
+        error = reason,
+        "the member cannot go on"
+    );
 }
 
 /// Retires a managed member that its cluster has removed, and waits for a signal. One that was
@@ -354,3 +373,5 @@ const FAILED_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
 /// names of peers), and must not queue behind those of clients, which are bounded
 /// where they begin.
 const BLOCKING_THREADS_MAX: usize = 512;
+/// An exit in the middle of the last checkpoint loses nothing, because the log has everything.
+const FAILED_SHUTDOWN_MAX: std::time::Duration = std::time::Duration::from_secs(10);
