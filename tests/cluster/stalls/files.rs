@@ -1,14 +1,15 @@
 //! The files of a running member are deleted, moved or replaced.
 
-use std::{fs, path::Path, path::PathBuf, time::Duration};
+use std::{fs, os::unix::fs::FileExt as _, path::Path, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
+use quoin_proto::etcdserverpb::RangeRequest;
 use quoin_tests::{
     cluster::{Cluster, Options, files_under},
     wait::{self, DEADLINE},
 };
 
-use crate::support::{get, put};
+use crate::support::{get, incompressible, put, put_request};
 use crate::{recovery_recorded::recording, wrong_data::copy};
 
 const METADATA: &str = "member/backend/state-1/metadata";
@@ -113,6 +114,49 @@ async fn a_start_without_the_log_of_sled_names_it_and_changes_nothing() {
     cluster.start_member(0).unwrap();
     cluster.wait_ready().await.unwrap();
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "recorded");
+}
+
+#[tokio::test]
+async fn one_older_slab_of_sled_stops_a_running_member_and_its_next_start() {
+    let flags = ["--backend-engine=sled"];
+    let mut cluster = Cluster::start(Options::new(1).flags(flags)).await.unwrap();
+    let slabs = cluster
+        .member(0)
+        .unwrap()
+        .data
+        .join(METADATA)
+        .with_file_name("slabs");
+    for at in 0..300 {
+        let mut request = put_request(&format!("k{at}"), "");
+        request.value = incompressible(at, 10_000).into();
+        cluster.kv(0).unwrap().put(request).await.unwrap();
+    }
+    cluster.terminate(0).await.unwrap();
+    cluster.start_all().unwrap();
+    put(&cluster, 0, "k", "v").await;
+
+    // As in an older copy, each slot is intact and holds another leaf.
+    let files = files_under(&slabs).into_iter();
+    let slab = files.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
+    let slot_bytes = slab.file_name().unwrap().to_str().unwrap().parse().unwrap();
+    let mut slots = fs::read(&slab).unwrap();
+    slots.rotate_left(slot_bytes);
+    let file = fs::File::options().write(true).open(&slab).unwrap();
+    file.write_all_at(&slots, 0).unwrap();
+    let mut client = cluster.kv(0).unwrap();
+    let all = RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..RangeRequest::default()
+    };
+    tokio::spawn(async move { client.range(all).await });
+    assert_stops(&mut cluster, &slab).await;
+
+    cluster.start_member(0).unwrap();
+    let process = cluster.process(0).unwrap();
+    assert_eq!(process.wait_ended(DEADLINE).await.unwrap().code(), Some(1));
+    let last = process.output_end(1);
+    assert!(last.contains("of different times"), "{last}");
 }
 
 fn segments(cluster: &Cluster) -> Vec<PathBuf> {
@@ -232,7 +276,7 @@ async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_writ
     fs::rename(&data, &aside).unwrap();
     let (mut kv, mut count) = (cluster.kv(0).unwrap(), 0);
     let refused = wait::until("a refused put", DEADLINE, async || {
-        let request = crate::support::put_request(&format!("k{}", count + 1), "v");
+        let request = put_request(&format!("k{}", count + 1), "v");
         let Err(status) = kv.put(request).await else {
             count += 1;
             return Err("acknowledged");

@@ -7,12 +7,18 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use super::checkpoint::thread::Stop;
 use super::engine::state_directory::CURRENT;
 use super::engine::{EngineKind, REDB_FILE, block_storage::BLOCK_FILE};
 use super::error::Error;
 use super::handle::Backend;
+
+/// After a read or a step has taken so long, the engine looks for the cause in its files.
+const STALL_MIN: Duration = Duration::from_secs(2);
+/// The cause may be a slow disk, so a search is followed by nine times its duration without one.
+const IDLE_PARTS: u32 = 9;
 
 /// Checks one backend again and again.
 #[derive(Debug)]
@@ -24,6 +30,8 @@ pub struct FileCheck {
     paths: Vec<(PathBuf, Option<u64>)>,
     /// The disk blocks of each of `paths` at the last check.
     blocks_counts: Vec<u64>,
+    /// The earliest time for the next search for the cause of a stall.
+    search_due: Instant,
 }
 
 impl FileCheck {
@@ -33,6 +41,7 @@ impl FileCheck {
             paths: vec![(backend.shared().state.root().to_owned(), None)],
             generation: None,
             blocks_counts: Vec::new(),
+            search_due: Instant::now(),
             backend,
         }
     }
@@ -40,13 +49,25 @@ impl FileCheck {
     /// Fails the backend if a file is gone. There is no last checkpoint then, because the paths
     /// may name another state. Blocks.
     pub fn run(&mut self) {
-        if let Some(path) = self.displaced() {
+        if let Some(path) = self.displaced().or_else(|| self.stalling()) {
             let shared = self.backend.shared();
             shared.failure.send_replace(Some(Error::Displaced { path }));
             shared.order_stop(Stop::AsIs);
         } else if self.has_shrunk() {
             self.backend.shared().order_scrub();
         }
+    }
+
+    /// A file that an older copy has overwritten in place, so that a call of the engine never ends.
+    fn stalling(&mut self) -> Option<PathBuf> {
+        let began = Instant::now();
+        if began < self.search_due || self.backend.step_timer()() < STALL_MIN {
+            return None;
+        }
+        let cold = self.backend.shared().view.load().directory.cold.clone()?;
+        let found = cold.engine().ok()?.stalling_file();
+        self.search_due = Instant::now() + STALL_MIN.max(began.elapsed() * IDLE_PARTS);
+        found
     }
 
     /// Whether a file may have been truncated. An engine reads from its cache and would not notice.

@@ -224,6 +224,12 @@ pub(crate) trait Engine: Debug + Send + Sync {
         None
     }
 
+    /// A file whose content keeps a call from ever returning. May read from all files, and waits
+    /// for no other call. Blocks.
+    fn stalling_file(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Makes the next reads go to the disk, for engines without `OpenEngine::open_uncached`.
     /// Called by the writing thread between two commits; may stall reads.
     fn drop_caches(&self) -> Result<(), Error> {

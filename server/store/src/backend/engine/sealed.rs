@@ -182,6 +182,10 @@ impl Engine for SealedEngine {
         self.inner.displaced_file()
     }
 
+    fn stalling_file(&self) -> Option<PathBuf> {
+        self.inner.stalling_file()
+    }
+
     fn drop_caches(&self) -> Result<(), Error> {
         self.inner.drop_caches()
     }

@@ -28,7 +28,8 @@ use sled::InlineArray;
 use super::sled_directory::PinnedDirectory;
 use super::state_directory::sync_directory;
 use super::{
-    Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor, sled_metadata,
+    Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor, sled_leaves,
+    sled_metadata,
 };
 use crate::backend::error::Error;
 
@@ -116,16 +117,8 @@ impl std::fmt::Debug for SledEngine {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Opening {
-    /// The engine reopens only to free memory, and reads wait for that.
-    Trusting,
-    /// A start or a scrub opens the files, which an operator may have replaced by older ones.
-    Doubting,
-}
-
 impl Handles {
-    fn open(directory: &Path, cache_bytes_max: usize, opening: Opening) -> Result<Self, Error> {
+    fn open(directory: &Path, cache_bytes_max: usize) -> Result<Self, Error> {
         // sled runs its flushes on rayon's global pool: one thread leaves the
         // other cores to apply and the log. Fails when the pool exists: fine.
         let _ = rayon::ThreadPoolBuilder::new()
@@ -141,9 +134,6 @@ impl Handles {
             .flush_every_ms(Some(FLUSH_NEVER_MS))
             .zstd_compression_level(ZSTD_LEVEL);
         sled_metadata::check_logs(&directory.join("metadata"))?;
-        if opening == Opening::Doubting {
-            super::sled_leaves::check(directory)?;
-        }
         let metadata = pinned.path().join("metadata");
         sled_metadata::begin_opening(&metadata).map_err(failed("open"))?;
         sled_metadata::follow_snapshot(&metadata).map_err(failed("open"))?;
@@ -196,7 +186,8 @@ impl Handles {
 
 impl SledEngine {
     fn open(directory: &Path, cache_bytes_max: usize) -> Result<Self, Error> {
-        let handles = Handles::open(directory, cache_bytes_max, Opening::Doubting)?;
+        sled_leaves::check(directory)?;
+        let handles = Handles::open(directory, cache_bytes_max)?;
         Ok(Self {
             directory: directory.to_owned(),
             cache_bytes_max,
@@ -239,7 +230,7 @@ impl SledEngine {
     }
 
     /// Closes and reopens the database: the only way to get its memory back.
-    fn recycle(&self, opening: Opening) -> Result<(), Error> {
+    fn recycle(&self) -> Result<(), Error> {
         // An opening runs the program `sync`, which waits for all disks of the machine, and
         // reads wait for the opening. So what can be written before is written before.
         rustix::fs::sync();
@@ -249,7 +240,7 @@ impl SledEngine {
             .take()
             .map_or(Ok(()), Handles::close)
             .map_err(failed("close"))?;
-        let opened = Handles::open(&self.directory, self.cache_bytes_max, opening);
+        let opened = Handles::open(&self.directory, self.cache_bytes_max);
         *handles = Some(opened.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?);
         self.written_bytes.store(0, Ordering::Relaxed);
         self.is_scanned.store(false, Ordering::Relaxed);
@@ -339,7 +330,7 @@ impl Engine for SledEngine {
     fn maintain(&self) -> Result<(), Error> {
         let is_large = self.written_bytes.load(Ordering::Relaxed) > RECYCLE_BYTES;
         if is_large || self.is_scanned.load(Ordering::Relaxed) {
-            return self.recycle(Opening::Trusting);
+            return self.recycle();
         }
         Ok(())
     }
@@ -348,7 +339,7 @@ impl Engine for SledEngine {
         // sled reuses freed slots by itself while it flushes: a second flush
         // lets it move what the first one freed.
         self.with_writer("flush", |database| database.flush().map(drop))?;
-        self.recycle(Opening::Trusting)
+        self.recycle()
     }
 
     fn displaced_file(&self) -> Option<PathBuf> {
@@ -358,8 +349,12 @@ impl Engine for SledEngine {
         watch.displaced(&self.directory.join("metadata"))
     }
 
+    fn stalling_file(&self) -> Option<PathBuf> {
+        sled_leaves::outdated_slab(&self.directory)
+    }
+
     fn drop_caches(&self) -> Result<(), Error> {
-        self.recycle(Opening::Doubting)?;
+        self.recycle()?;
         #[cfg(target_os = "linux")]
         evict_files(&self.directory.join("slabs"));
         Ok(())

@@ -10,62 +10,65 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{EngineTable, sled_metadata};
+use super::sled_metadata;
 use crate::backend::error::Error;
 
 /// The sizes of slots above 64 KiB, in units of 32 KiB. None of our leaves needs a later one.
 const LARGE_SLOTS: [u64; 11] = [3, 4, 5, 6, 8, 12, 16, 24, 32, 48, 64];
 /// A place is the number of a slab, from 1, above so many bits for the slot.
 const SLOT_BITS: u32 = 56;
+/// One read has the bounds of a leaf, unless zstd has compressed its first block.
+const HEAD_BYTES: usize = 4096;
 
+/// A leaf as the metadata has it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Leaf {
-    tree_id: u64,
-    low_key: Vec<u8>,
     place: u64,
+    low_key: Vec<u8>,
+    /// The lowest key of the next leaf in its tree.
+    next_key: Option<Vec<u8>>,
 }
 
-impl Leaf {
-    fn begins_in_values(&self) -> bool {
-        self.low_key.first() == Some(&(EngineTable::Block as u8))
-    }
-}
-
-/// Reads the leaves that a start reads: all but those that hold only values. Every checkpoint
-/// rewrites some of them. What cannot be read is left to sled, which reports that.
+/// Precedes a start, and reads the head of every leaf.
 ///
 /// # Errors
 ///
-/// A leaf is not where the metadata has it, or ends before the next one begins.
+/// The metadata is damaged, or a slab is of another time.
 pub(super) fn check(directory: &Path) -> Result<(), Error> {
-    let (metadata, slabs) = (directory.join("metadata"), directory.join("slabs"));
-    let leaves = leaves(&metadata).unwrap_or_default();
-    for (at, leaf) in leaves.iter().enumerate() {
-        let next = leaves.get(at + 1).filter(|it| it.tree_id == leaf.tree_id);
-        if leaf.begins_in_values() && next.is_some_and(Leaf::begins_in_values) {
-            continue;
-        }
-        let Ok((low_key, high_key)) = bounds(&slabs, leaf.place) else {
-            continue;
-        };
-        let has_gap = high_key.is_some_and(|high| next.is_none_or(|it| high < it.low_key));
-        if low_key != leaf.low_key || has_gap {
-            return Err(Error::Corrupt {
-                path: directory.to_owned(),
-                table: "metadata",
-                key: format!("{:02x?}", leaf.low_key),
-                reason: "the folders `metadata` and `slabs` are of different times".to_owned(),
-            });
-        }
-    }
-    Ok(())
+    let Some(slab) = outdated_slab(directory) else {
+        return Ok(());
+    };
+    // A missing or damaged log misplaces leaves too, and is the more exact reason.
+    sled_metadata::check_logs(&directory.join("metadata"))?;
+    Err(Error::Corrupt {
+        path: directory.to_owned(),
+        table: "slabs",
+        key: slab.file_name().unwrap_or_default().display().to_string(),
+        reason: "the folders `metadata` and `slabs` are of different times".to_owned(),
+    })
 }
 
-/// In the order of their trees and keys.
+/// A slab that holds another leaf than the metadata says. What cannot be read is left to sled,
+/// which reports that. The database may be open. Blocks.
+pub(super) fn outdated_slab(directory: &Path) -> Option<PathBuf> {
+    let (metadata, slabs) = (directory.join("metadata"), directory.join("slabs"));
+    let mut suspects = leaves(&metadata).ok()?;
+    // A flush may move a leaf and reuse its slot after the metadata was read, or even move it back.
+    for _ in 0..2 {
+        let mut open = None;
+        suspects.retain(|leaf| is_misplaced(&slabs, &mut open, leaf).unwrap_or(false));
+        suspects.first()?;
+        let current = leaves(&metadata).ok()?;
+        suspects.retain(|leaf| current.binary_search(leaf).is_ok());
+    }
+    Some(slabs.join(slot_bytes(slab_of(suspects.first()?))?.to_string()))
+}
+
+/// In the order of their places, so that each slab is read from its beginning to its end.
 fn leaves(metadata: &Path) -> io::Result<Vec<Leaf>> {
     let mut by_id = HashMap::new();
     sled_metadata::for_each_frame(metadata, |frame| {
@@ -73,19 +76,27 @@ fn leaves(metadata: &Path) -> io::Result<Vec<Leaf>> {
         let mut rest = &entries[..];
         while !rest.is_empty() {
             let (id, tree_id, place) = (number(&mut rest)?, number(&mut rest)?, number(&mut rest)?);
-            let low_key = key(&mut rest)?;
-            let leaf = Leaf {
-                tree_id,
-                low_key,
-                place,
-            };
-            by_id.insert(id, leaf);
+            by_id.insert(id, (tree_id, key(&mut rest)?, place));
         }
         Ok(())
     })?;
-    let mut leaves = Vec::from_iter(by_id.into_values().filter(|it| it.place != 0));
+    let mut by_key = Vec::from_iter(by_id.into_values().filter(|(.., place)| *place != 0));
+    by_key.sort_unstable();
+    let (mut by_key, mut leaves) = (by_key.into_iter().peekable(), Vec::new());
+    while let Some((tree_id, low_key, place)) = by_key.next() {
+        let next = by_key.peek().filter(|next| next.0 == tree_id);
+        leaves.push(Leaf {
+            place,
+            low_key,
+            next_key: next.map(|(_, key, _)| key.clone()),
+        });
+    }
     leaves.sort_unstable();
     Ok(leaves)
+}
+
+fn slab_of(leaf: &Leaf) -> usize {
+    ((leaf.place >> SLOT_BITS) as usize).wrapping_sub(1)
 }
 
 /// The size of the slots in a slab, which is also the name of its file.
@@ -96,26 +107,29 @@ fn slot_bytes(slab: usize) -> Option<u64> {
     sizes.nth(slab)
 }
 
-/// The lowest key of the leaf at `place`, and that of its successor.
-fn bounds(slabs: &Path, place: u64) -> io::Result<(Vec<u8>, Option<Vec<u8>>)> {
-    let slab = ((place >> SLOT_BITS) as usize).wrapping_sub(1);
-    let size = slot_bytes(slab).ok_or(io::ErrorKind::InvalidData)?;
-    let (file, mut slot) = (
-        File::open(slabs.join(size.to_string()))?,
-        vec![0; size as usize],
-    );
-    file.read_exact_at(&mut slot, size.saturating_mul(place % (1 << SLOT_BITS)))?;
-    let (content, checksum) = slot
-        .split_last_chunk()
-        .expect("a slot has 64 bytes or more");
-    if crc32fast::hash(content) ^ 0xAF != u32::from_le_bytes(*checksum) {
-        return Err(io::ErrorKind::InvalidData.into());
+/// Whether the slot of `leaf` is intact, but holds another leaf or ends before the next one begins.
+/// `open` is the last slab that was read, with the size of its slots.
+fn is_misplaced(slabs: &Path, open: &mut Option<(u64, File)>, leaf: &Leaf) -> io::Result<bool> {
+    let size = slot_bytes(slab_of(leaf)).ok_or(io::ErrorKind::InvalidData)?;
+    let (_, file) = match open.take().filter(|it| it.0 == size) {
+        Some(same) => open.insert(same),
+        None => open.insert((size, File::open(slabs.join(size.to_string()))?)),
+    };
+    let offset = size.saturating_mul(leaf.place % (1 << SLOT_BITS));
+    file.seek(SeekFrom::Start(offset))?;
+    let head = BufReader::with_capacity(HEAD_BYTES, (&*file).take(size));
+    let mut head = zstd::Decoder::with_buffer(head)?;
+    let (low_key, mut has_end) = (key(&mut head)?, [0]);
+    head.read_exact(&mut has_end)?;
+    let high_key = (has_end == [1]).then(|| key(&mut head)).transpose()?;
+    let has_gap = high_key.is_some_and(|high| leaf.next_key.as_ref().is_none_or(|it| high < *it));
+    if low_key == leaf.low_key && !has_gap {
+        return Ok(false);
     }
-    let mut leaf = zstd::Decoder::with_buffer(content)?;
-    let (low_key, mut has_end) = (key(&mut leaf)?, [0]);
-    leaf.read_exact(&mut has_end)?;
-    let high_key = (has_end == [1]).then(|| key(&mut leaf));
-    Ok((low_key, high_key.transpose()?))
+    let mut slot = vec![0; size as usize];
+    file.read_exact_at(&mut slot, offset)?;
+    let parts = slot.split_last_chunk();
+    Ok(parts.is_some_and(|(content, sum)| sled_metadata::has_checksum(content, *sum)))
 }
 
 fn number(from: &mut dyn Read) -> io::Result<u64> {
@@ -137,7 +151,7 @@ mod tests {
     use std::fs;
 
     use super::super::sled::SledOpener;
-    use super::super::{Change, OpenEngine, RowKey};
+    use super::super::{Change, Engine, EngineTable, OpenEngine, RowKey};
     use super::*;
 
     fn copy(from: &Path, to: &Path) {
@@ -192,5 +206,67 @@ mod tests {
                 "v"
             );
         }
+    }
+
+    /// Replaces the values of the round before, whose slots later rounds reuse.
+    fn replace_values(engine: &dyn Engine, round: u64) {
+        let keys = |round| {
+            (0..40).map(move |at| RowKey {
+                id: round * 40 + at,
+                part: 0,
+            })
+        };
+        let put = |key| {
+            let value = Vec::from_iter(rand::random_iter::<u8>().take(3000));
+            Change::Put(EngineTable::Block, key, value.into())
+        };
+        let deletions = keys(round - 1).map(|key| Change::Delete(EngineTable::Block, key));
+        engine
+            .write(keys(round).map(put).chain(deletions).collect())
+            .unwrap();
+        engine.commit(b"meta").unwrap();
+    }
+
+    #[test]
+    fn one_older_slab_of_values_is_found_in_an_open_database_and_refused_at_a_start() {
+        let root = tempfile::tempdir().unwrap();
+        let (state, old) = (root.path().join("state"), root.path().join("old"));
+        let opener = SledOpener {
+            cache_bytes_max: 1 << 20,
+        };
+        let engine = opener.create(&state).unwrap();
+        for round in 1..=12 {
+            replace_values(&*engine, round);
+            engine.reclaim().unwrap();
+            if round == 6 {
+                copy(&state.join("slabs"), &old);
+            }
+        }
+        assert_eq!(engine.stalling_file(), None);
+        let files = fs::read_dir(&old).unwrap().map(|it| it.unwrap().path());
+        let largest = files.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
+        let slab = state.join("slabs").join(largest.file_name().unwrap());
+        let right = fs::read(&slab).unwrap();
+        fs::copy(largest, &slab).unwrap();
+        assert_eq!(engine.stalling_file().unwrap(), slab);
+        let refusal = opener.open(&state).unwrap_err().to_string();
+        assert!(refusal.contains("of different times"), "{refusal}");
+        fs::write(slab, right).unwrap();
+        assert_eq!(engine.stalling_file(), None);
+    }
+
+    #[test]
+    fn flushes_beside_the_check_raise_no_suspicion() {
+        let root = tempfile::tempdir().unwrap();
+        let opener = SledOpener {
+            cache_bytes_max: 1 << 20,
+        };
+        let engine = opener.create(root.path()).unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (1..=200).for_each(|it| replace_values(&*engine, it)));
+            while !writer.is_finished() {
+                assert_eq!(engine.stalling_file(), None);
+            }
+        });
     }
 }

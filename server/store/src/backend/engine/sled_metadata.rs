@@ -144,8 +144,12 @@ fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let content_bytes = usize::try_from(u64::from_le_bytes(wide)).ok()?;
     let (frame, rest) = bytes.split_at_checked(content_bytes.checked_add(8)?)?;
     let (checksum, rest) = rest.split_first_chunk::<4>()?;
-    let is_whole = crc32fast::hash(frame) ^ 0xAF == u32::from_le_bytes(*checksum);
-    is_whole.then_some((&frame[8..], rest))
+    has_checksum(frame, *checksum).then_some((&frame[8..], rest))
+}
+
+/// sled ends both its frames and its slots with this checksum.
+pub(super) fn has_checksum(bytes: &[u8], checksum: [u8; 4]) -> bool {
+    crc32fast::hash(bytes) ^ 0xAF == u32::from_le_bytes(checksum)
 }
 
 /// Makes sure that a log follows the newest snapshot of sled's metadata.
