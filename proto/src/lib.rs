@@ -63,7 +63,7 @@ pub const NAMELESS_SOURCE: &str = "- 0.0.0";
 pub const FIRST_MARKS_LOST: &str = "a leader was lost before it could date the first changes";
 
 /// The metadata key under which a reply to `Maintenance.Status` repeats the member's metrics of its
-/// quota and volumes, as `name=value` separated by spaces. Its port may serve no `/metrics`.
+/// quota, volumes and stalls, as `name=value` separated by spaces. Its port may lack `/metrics`.
 pub const SPACE_KEY: &str = "quoin-space";
 
 /// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with

@@ -13,6 +13,11 @@ const COMMIT_WAIT_SECONDS_MAX: f64 = 5.0;
 pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
+    /// The few samples that come with a member's status, as `name=value` between spaces.
+    pub(crate) fn of_status(pairs: &str) -> Self {
+        Self(pairs.replace(' ', "\n").replace('=', " "))
+    }
+
     /// The samples of the family `name`: the text between their braces, and their values.
     pub(crate) fn samples(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
         self.0.lines().filter_map(move |line| {

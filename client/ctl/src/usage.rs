@@ -20,7 +20,7 @@ impl Usage {
     async fn ask(member: &Client) -> Result<Self, Error> {
         let (status, space) = member.status_and_space().await?;
         let metrics = match space {
-            Some(pairs) => Metrics(pairs.replace(' ', "\n").replace('=', " ")),
+            Some(pairs) => Metrics::of_status(&pairs),
             // Before 0.12.16 only the page has them, and a load balancer may show another member's.
             None => Some(Metrics(member.metrics().await.unwrap_or_default()))
                 .filter(|it| it.member_id() == status.header.map(|it| it.member_id))

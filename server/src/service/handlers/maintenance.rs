@@ -33,12 +33,13 @@ const KEY_FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10)
 /// Reported without a quota. etcd reports the negative value of its flag.
 const NO_QUOTA: i64 = -1;
 
-/// By these, `quoinctl` decides whether the member can take a cutover or a large revert.
-const SPACE_METRICS: [&str; 4] = [
+/// By these, `quoinctl` decides whether the member can take a write, a cutover or a large revert.
+const SPACE_METRICS: [&str; 5] = [
     "quoin_volume_available_bytes",
     "quoin_quota_used_bytes",
     "quoin_backend_step_seconds",
     "quoin_space_compactions_total",
+    "quoin_raft_commit_wait_seconds",
 ];
 
 /// Care of this member.

@@ -14,7 +14,8 @@ const SYNC_PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) async fn try_out(survey: &mut Survey) {
     // The entry reaches every member, and one with a full volume would stop over it.
     let has_room = |it: &Member| {
-        it.listed.is_some() && it.answer.as_ref().and_then(|it| it.metrics.has_room()) == Some(true)
+        it.listed.is_some()
+            && it.answer.as_ref().and_then(|it| it.vitals().has_room()) == Some(true)
     };
     survey.are_disks_untried = survey.is_split() || !survey.members.iter().all(has_room);
     if !survey.are_disks_untried {

@@ -233,7 +233,7 @@ async fn ask(cluster: &Client, endpoint: &str, advertised_by: Option<u64>) -> Me
 /// Leaves `answer` empty only if the member says nothing.
 async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Error> {
     let (status, version, links, metrics, list) = tokio::join!(
-        client.status(pb::StatusRequest {}),
+        client.status_and_space(),
         client.quoin_version(),
         client.links(LinksRequest {}),
         client.metrics(),
@@ -242,8 +242,10 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
     if metrics.is_err() && !matches!(status, Ok(_) | Err(Error::Server(_))) {
         return status.map(drop);
     }
+    let (told, pairs) = status.as_ref().ok().cloned().unzip();
     let answer = answer.insert(Answer {
-        status: status.as_ref().ok().cloned(),
+        status: told,
+        status_metrics: Metrics::of_status(&pairs.flatten().unwrap_or_default()),
         quoin_version: version.ok().flatten(),
         links: links.ok(),
         metrics: Metrics(metrics.unwrap_or_default()),

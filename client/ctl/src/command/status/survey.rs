@@ -41,6 +41,8 @@ pub(super) struct Answer {
     pub(super) quoin_version: Option<String>,
     pub(super) links: Option<LinksResponse>,
     pub(super) metrics: Metrics,
+    /// The samples that have come with the status, also at a port without the page.
+    pub(super) status_metrics: Metrics,
     pub(super) members: Vec<pb::Member>,
     /// It has served a linearizable read, and has not failed to commit an entry.
     pub(super) has_quorum: bool,
@@ -64,19 +66,29 @@ impl Survey {
     }
 
     pub(super) fn has_quorum(&self) -> bool {
-        // A voter whose disk hangs confirms reads while no write commits. Without a trial write,
-        // the others must be a majority by themselves.
+        // A voter whose disk hangs, or that waits for a snapshot, confirms reads while no write
+        // commits. Without a trial write, the others must be a majority by themselves.
         let mut answers = self.voters().filter_map(|it| it.answer.as_ref());
         let is_in_doubt = self.are_disks_untried
-            && answers.any(Answer::has_stalled_disk)
+            && answers.any(|it| it.has_stalled_disk() || self.is_stuck_behind(it))
             && self.voters().filter(|it| it.serves()).count() <= self.voters().count() / 2;
         !is_in_doubt && !self.has_stalled_commit() && self.answers().any(|it| it.has_quorum)
+    }
+
+    /// Whether the member follows a leader, but lacks committed entries and has served no read.
+    fn is_stuck_behind(&self, answer: &Answer) -> bool {
+        let index = |it: &Answer| Some(it.status.as_ref()?.raft_index);
+        let committed = self.answers().filter_map(index).max();
+        answer.has_leader()
+            && !answer.has_quorum
+            && !answer.is_quarantined()
+            && index(answer).is_some_and(|it| Some(it) < committed)
     }
 
     /// Whether other clients' writes show what a trial write would have.
     pub(super) fn has_stalled_commit(&self) -> bool {
         let mut serving = self.answers().filter(|it| it.has_quorum);
-        self.are_disks_untried && serving.any(|it| it.metrics.has_stalled_commit())
+        self.are_disks_untried && serving.any(|it| it.vitals().has_stalled_commit())
     }
 
     /// The member that knows best what concerns the whole cluster.
@@ -161,9 +173,17 @@ impl Answer {
         self.metrics.is_set("quoin_state_digest_quarantined")
     }
 
+    /// The samples that tell whether the member can take a write.
+    pub(super) fn vitals(&self) -> &Metrics {
+        match self.metrics.0.is_empty() {
+            true => &self.status_metrics,
+            false => &self.metrics,
+        }
+    }
+
     /// Such a member serves reads, but acknowledges no entry.
     fn has_stalled_disk(&self) -> bool {
-        self.metrics.has_stalled_backend()
+        self.vitals().has_stalled_backend()
             || self
                 .links
                 .as_ref()

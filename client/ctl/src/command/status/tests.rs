@@ -143,6 +143,41 @@ fn a_quorum_that_needs_a_stalled_disk_counts_only_after_a_trial_write() {
 }
 
 #[test]
+fn a_quorum_that_needs_a_member_without_its_snapshot_is_doubted_under_any_leader() {
+    let at = |raft_index, has_quorum| {
+        changed(|it| {
+            it.status.as_mut().unwrap().raft_index = raft_index;
+            it.has_quorum = has_quorum;
+        })
+    };
+    let mut survey = Survey {
+        members: vec![at(900, true), at(7, false), at(900, true)],
+        are_disks_untried: true,
+        ..Survey::default()
+    };
+    assert!(survey.has_quorum());
+    survey.members[2].answer = None;
+    assert!(!survey.has_quorum());
+    // Whatever has failed its read, this member stores entries.
+    survey.members[1] = at(900, false);
+    assert!(survey.has_quorum());
+}
+
+#[test]
+fn a_stalled_commit_shows_at_a_port_without_the_page_of_metrics() {
+    let waiting = changed(|it| {
+        it.metrics = Metrics::default();
+        it.status_metrics = Metrics::of_status("a=1 quoin_raft_commit_wait_seconds=6");
+    });
+    let survey = Survey {
+        members: vec![waiting],
+        are_disks_untried: true,
+        ..Survey::default()
+    };
+    assert!(!survey.has_quorum());
+}
+
+#[test]
 fn two_quorums_of_one_cluster_are_a_split() {
     let splits = |other: Member| {
         inquiry::disagree([changed(|_| {}), other].iter().flat_map(|it| &it.answer))
