@@ -9,6 +9,7 @@
 //! Everything here blocks. The leader's task is `archive` of `quoin-duties`, and restores are
 //! `offline/archive`. Bytes: docs/formats/archive.md.
 
+mod damaged_documents;
 mod document;
 mod error;
 mod head;
@@ -22,6 +23,7 @@ pub mod storage;
 mod timeline;
 mod writer;
 
+pub use damaged_documents::damaged_documents;
 pub use error::Error;
 pub use head::Head;
 pub use object::{Kind, Object, Rank, chain};

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use crate::timeline::is_id;
 use crate::{Error, Head, Listing, RestorePoint, Storage, Timeline, document};
 
-const NAME: &str = "owner.json";
+pub(crate) const NAME: &str = "owner.json";
 /// A field of the owner would be simpler, but 0.8.0 takes an unknown field for damage.
-const CLAIMANT_NAME: &str = "claimant.json";
+pub(crate) const CLAIMANT_NAME: &str = "claimant.json";
 
 /// Older timelines count as copies, and need `--timeline`.
 const LINE_MAX: usize = 1000;

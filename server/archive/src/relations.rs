@@ -317,7 +317,7 @@ impl Timeline {
         self.document(&format!("epochs/{}", epoch_text(epoch)))
     }
 
-    fn document(&self, stem: &str) -> String {
+    pub(crate) fn document(&self, stem: &str) -> String {
         format!("{}/{stem}.json", self.id())
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Outlived, Parent, Storage, Timeline, document};
 
-const NAME: &str = "restored.json";
+pub(crate) const NAME: &str = "restored.json";
 
 /// The content of `restored.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -56,6 +56,23 @@ async fn the_leader_finds_damage_and_repairs_it_without_deleting_anything() {
 }
 
 #[tokio::test]
+async fn verify_names_a_damaged_record_of_ownership() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put a 2"]).await;
+    site.wait_object("owner.json").await;
+    site.cluster.kill(0).unwrap();
+    site.says(
+        "archive verify archive",
+        0,
+        "No object is missing or damaged",
+    );
+    fs::write(site.path("archive/owner.json"), "").unwrap();
+    site.says("archive verify archive", 1, "owner.json is damaged");
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.run("archive verify archive", 0);
+}
+
+#[tokio::test]
 async fn verify_passes_again_once_a_base_has_replaced_a_lost_segment() {
     let site = Site::start(Options::new(1)).await;
     site.write(&["put a 2", "put a 3", "compaction 3", "put a 4"])

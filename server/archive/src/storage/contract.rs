@@ -83,6 +83,7 @@ fn check_listings(storage: &dyn Storage, objects_count: usize) -> io::Result<()>
     assert_eq!(list(storage, "a/b", ("0000", "~"))?, all[1..]);
     assert_eq!(list(storage, "a/b", ("0001", "0004"))?, all[2..4]);
     assert_eq!(list(storage, "a/b", ("000", "0001~"))?, all[..2]);
+    assert_eq!(list(storage, "", ("", "~"))?, [("top".to_owned(), 2)]);
     let mut folders = storage.folders()?;
     folders.sort();
     assert_eq!(folders, ["a", "c"]);

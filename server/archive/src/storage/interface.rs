@@ -29,7 +29,7 @@ pub trait Storage: Debug + Send + Sync {
     fn exists(&self, name: &str) -> io::Result<bool>;
 
     /// Passes to `visit`, in any order, the name within `folder` and the size of each object whose
-    /// name is strictly between the two bounds. An absent folder is empty.
+    /// name is strictly between the two bounds. An absent folder is empty, and `""` is the top.
     fn list(
         &self,
         folder: &str,

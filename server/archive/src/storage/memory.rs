@@ -47,11 +47,8 @@ impl Storage for Memory {
         visit: &mut dyn FnMut(&str, u64),
     ) -> io::Result<()> {
         for (path, content) in &*self.objects.lock() {
-            if let Some((parent, name)) = path.rsplit_once('/')
-                && parent == folder
-                && after < name
-                && name < before
-            {
+            let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+            if parent == folder && after < name && name < before {
                 visit(name, content.len() as u64);
             }
         }

@@ -1,15 +1,16 @@
 //! archive verify: reads every object, and lists what is whole.
 //!
 //! It fails exactly when a restore with the same flags would: of the latest state, or of a point
-//! that the archive should have. Other damage is only listed.
+//! that the archive should have. It also fails for a damaged document, without which a restore may
+//! choose the wrong timeline. Other damage is only listed.
 
-use quoin_archive::{Cause, Unusable};
+use quoin_archive::{Cause, Unusable, damaged_documents};
 use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, verify};
 use serde_json::json;
 
 use super::list::{is_gap, timeline_json, timeline_text};
 use crate::failure::{Failure, STATUS_ERROR};
-use crate::files::aside;
+use crate::files::{aside, failure};
 use crate::flags::Flags;
 use crate::past::archive::source::{KEY_ADVICE, STORAGE_ADVICE, Source, is_undelivered, lacks_key};
 use crate::{connect, output};
@@ -75,6 +76,14 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 output::write(text.as_bytes())?;
             }
         }
+        let included = catalogs.iter().filter(|it| source.includes(it));
+        let documents = damaged_documents(&*source.storage()?, included.map(|it| &it.timeline));
+        let documents = documents.map_err(|error| failure(&error))?;
+        let has_whole_data = complaints.is_empty();
+        complaints.extend(documents.iter().map(|name| {
+            let name = output::plain(name.as_bytes());
+            format!("{name} is damaged, so a restore may choose the wrong timeline")
+        }));
         let restores = complaints.is_empty() && chosen.is_ok();
         if is_json {
             output::write_json(&json!({"timelines": timelines, "whole": restores}))?;
@@ -87,11 +96,22 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return chosen.map(drop);
         }
         Err(Failure {
-            diagnosis: advice(&source, &fatal, &repairable),
+            diagnosis: match has_whole_data {
+                true => document_advice(&source),
+                false => advice(&source, &fatal, &repairable),
+            },
             ..Failure::new(STATUS_ERROR, complaints.join("\n"))
         })
     })
     .await
+}
+
+fn document_advice(source: &Source) -> String {
+    format!(
+        "Next: put it back from a copy of the storage, or delete it, because it counts as missing \
+         already. Then check the timelines' roles with `quoinctl archive list {}`",
+        source.word()
+    )
 }
 
 fn advice(source: &Source, faults: &[Fault], repairable: &[String]) -> String {

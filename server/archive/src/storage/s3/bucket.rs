@@ -137,8 +137,12 @@ impl Storage for Bucket {
         (after, before): (&str, &str),
         visit: &mut dyn FnMut(&str, u64),
     ) -> io::Result<()> {
-        let start = format!("{}{folder}/", self.prefix);
-        self.pages(&format!("{folder}/"), after, &mut |page| {
+        let folder = match folder {
+            "" => String::new(),
+            name => format!("{name}/"),
+        };
+        let start = format!("{}{folder}", self.prefix);
+        self.pages(&folder, after, &mut |page| {
             let mut flow = ControlFlow::Continue(());
             for object in page.objects {
                 // This skips a folder marker, the object `FOLDER/`, whose slash `Path` strips.

@@ -1,0 +1,94 @@
+//! Finds damage in the documents of ownership and ancestry.
+//!
+//! Every reader takes a damaged document for a missing one. A restore may then choose another
+//! timeline than it would have, and only this check can tell.
+
+use serde_json::Value;
+
+use crate::{Error, Storage, Timeline, document, owner, restore_point};
+
+/// The documents of a timeline whose content is read. `timeline.json` is checked as the head.
+const STEMS: [&str; 7] = [
+    "parent",
+    "source",
+    "presumed",
+    "overtaken",
+    "followed",
+    "superseded",
+    "outlived",
+];
+
+/// The names of the damaged documents at the top of `storage` and in `timelines`, sorted.
+///
+/// # Errors
+/// The storage failed.
+pub fn damaged_documents<'a>(
+    storage: &dyn Storage,
+    timelines: impl Iterator<Item = &'a Timeline>,
+) -> Result<Vec<String>, Error> {
+    let mut names = json_names(storage, "")?;
+    // The operator may keep files of their own there.
+    let fixed = [owner::NAME, owner::CLAIMANT_NAME, restore_point::NAME];
+    names.retain(|name| fixed.contains(&name.as_str()) || name.starts_with("site-"));
+    for timeline in timelines {
+        names.extend(STEMS.map(|stem| timeline.document(stem)));
+        let epochs = format!("{}/epochs", timeline.id());
+        let files = json_names(storage, &epochs)?.into_iter();
+        names.extend(files.map(|name| format!("{epochs}/{name}")));
+    }
+    let mut damaged = Vec::new();
+    for name in names {
+        // In this order, so that a document which a leader writes meanwhile is read whole.
+        let exists = || storage.exists(&name).map_err(Error::storage("read", &name));
+        if exists()? && document::read::<Value>(storage, &name)?.is_none() && exists()? {
+            damaged.push(name);
+        }
+    }
+    damaged.sort();
+    Ok(damaged)
+}
+
+fn json_names(storage: &dyn Storage, folder: &str) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    let listed = storage.list(folder, ("", "~"), &mut |name, _| {
+        names.extend(name.ends_with(".json").then(|| name.to_owned()));
+    });
+    listed.map_err(Error::storage("list", "the archive"))?;
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::storage::Memory;
+    use crate::{Followed, Owner};
+
+    #[test]
+    fn each_kind_of_document_is_named_once_it_is_emptied_or_altered() {
+        let timeline = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        let (storage, epoch) = (timeline.storage(), timeline.document("epochs/1"));
+        document::write(storage, owner::NAME, &Owner::default()).unwrap();
+        document::write(storage, &epoch, &u64::MAX).unwrap();
+        timeline.write_site(7).unwrap();
+        timeline.write_superseded(2).unwrap();
+        let (until, superseded) = (Some(i64::MAX), timeline.document("superseded"));
+        timeline
+            .write_followed(Followed { until, epoch: 1 })
+            .unwrap();
+        document::write_json(storage, "notes.json", &"the operator's").unwrap();
+        let damaged = || damaged_documents(storage, [&timeline].into_iter()).unwrap();
+        assert_eq!(damaged(), [""; 0]);
+
+        let site = crate::site_document(7);
+        for name in [&epoch, owner::NAME, &site] {
+            storage.create(name).unwrap().finish().unwrap();
+        }
+        let bytes = document::read_bytes(storage, &superseded).unwrap();
+        let mut altered: Value = serde_json::from_slice(&bytes).unwrap();
+        altered["content"] = 3.into();
+        document::write_json(storage, &superseded, &altered).unwrap();
+        assert_eq!(damaged(), [&epoch, &superseded, owner::NAME, &site]);
+    }
+}
