@@ -177,8 +177,8 @@ async fn supervise(
     let patience = config.request_timeout();
     let is_managed = config.extended().manages_membership;
     // Nothing is promised before the start is complete.
-    let is_starting = Arc::new(AtomicBool::new(true));
-    process::end_at_once_while(&is_starting).map_err(failed("failed to handle signals"))?;
+    let ends_at_once = Arc::new(AtomicBool::new(true));
+    process::end_at_once_while(&ends_at_once).map_err(failed("failed to handle signals"))?;
     let state_directory = config.member_directory().join("backend");
     let mut server = match bootstrap::start(Arc::clone(&config), metrics).await {
         Ok(server) => server,
@@ -200,7 +200,7 @@ async fn supervise(
     };
     // The start may have created the directories. These outlast the server, for `retire`.
     let _anchors = quoin_base::volume::anchor(&config);
-    is_starting.store(false, Ordering::SeqCst);
+    ends_at_once.store(false, Ordering::SeqCst);
     let mut was_ready = false;
     let end = tokio::select! {
         signal = signals.next() => End::Signal(signal),
@@ -229,31 +229,54 @@ async fn supervise(
         End::Itself(MemberEnd::Failed(_)) => {}
     }
     tracing::info!("closing etcd server");
-    tokio::select! {
-        () = server.shutdown(patience) => tracing::info!("closed etcd server"),
-        // Whoever asks twice does not want to wait; the log makes that safe.
-        signal = signals.next() => {
-            tracing::warn!(signal = signal.as_str(), "received another signal; stopping at once");
-            // Not by returning: what would be dropped may wait for the disk that hangs.
-            signal.end_process()
-        }
-        reason = overdue_failure(&end) => {
-            say_failed(reason);
-            logs::flush();
-            std::process::exit(1)
-        }
+    if let Err(error) = oversee_shutdown(signals, &end) {
+        tracing::warn!(%error, "this shutdown has no time limit; a signal ends it at once");
+        ends_at_once.store(true, Ordering::SeqCst);
     }
+    server.shutdown(patience).await;
+    tracing::info!("closed etcd server");
     Ok(end)
 }
 
-/// Returns the reason of a failure once its shutdown is overdue. The cause may hold a thread for
-/// ever, and no supervisor restarts a member that stays.
-async fn overdue_failure(end: &End) -> &str {
-    let End::Itself(MemberEnd::Failed(reason)) = end else {
-        return std::future::pending().await;
+/// Ends the process at a further signal, or once the shutdown of a failed member is overdue: no
+/// supervisor restarts a member that stays. The log makes both safe.
+///
+/// This needs a thread of its own, because an engine syncs its files on the thread that drops it.
+fn oversee_shutdown(mut signals: Signals, end: &End) -> std::io::Result<()> {
+    let failure = match end {
+        End::Itself(MemberEnd::Failed(reason)) => Some(reason.clone()),
+        _ => None,
     };
-    tokio::time::sleep(FAILED_SHUTDOWN_MAX).await;
-    reason
+    let oversee = async move {
+        tokio::select! {
+            signal = signals.next() => {
+                let text = "received another signal; stopping at once";
+                tracing::warn!(signal = signal.as_str(), "{text}");
+                signal.end_process()
+            }
+            () = tokio::time::sleep(FAILED_SHUTDOWN_MAX), if failure.is_some() => {
+                say_failed(failure.as_deref().unwrap_or_default());
+                logs::flush();
+                std::process::exit(1)
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("quoin-shutdown".to_owned());
+    let (built, outcome) = std::sync::mpsc::sync_channel(1);
+    // A runtime must not be dropped inside another one, as it would be if the thread did not start.
+    thread.spawn(move || {
+        match tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+        {
+            Ok(runtime) => {
+                let _ = built.send(Ok(()));
+                runtime.block_on(oversee)
+            }
+            Err(error) => built.send(Err(error)),
+        }
+    })?;
+    outcome.recv().map_err(std::io::Error::other)?
 }
 
 fn say_failed(reason: &str) {

@@ -5,3 +5,4 @@ mod files;
 mod logs;
 mod readers;
 mod retention;
+mod shutdown;
