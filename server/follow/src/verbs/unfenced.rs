@@ -41,8 +41,8 @@ impl Verb {
                 false => Kind::Warning,
             };
             let text = format!(
-                "the fence of a failed cutover could still reach etcd, because {doubt}; keep this \
-                 cluster running until `quoinctl move abort` confirms that etcd has none"
+                "the fence of an earlier cutover could still reach etcd, because {doubt}; keep \
+                 this cluster running until `quoinctl move abort` confirms that etcd has none"
             );
             self.note(kind, text);
             return Ok(());
@@ -72,7 +72,7 @@ impl Verb {
         let checked = within(2 * SESSION_TIMEOUT, "etcd's members", checked).await;
         match checked.flatten() {
             Ok(missed) => Some(format!(
-                "its member {:x} hangs or is down",
+                "its member {:x} hangs or is down (start or remove it)",
                 missed?.member_id
             )),
             Err(_) if is_seen => Some("it has one that is not lifted yet".to_owned()),
