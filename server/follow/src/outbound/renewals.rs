@@ -27,6 +27,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection gives up on a call after a second more.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(4);
 
+/// With its default election timeout, etcd raises a shorter TTL to so many seconds.
+const ETCD_TTL_MIN: i64 = 2;
+
 /// Shares of a TTL, in sixths.
 const THIRD: u32 = 2;
 const HALF: u32 = 3;
@@ -305,13 +308,25 @@ pub(crate) fn renewals_in_flight(etcd: &Connection) -> usize {
     etcd.calls_max().clamp(1, RENEWALS_IN_FLIGHT_MAX)
 }
 
-/// Tells beforehand that leases with these `ttls` could not all be renewed at half of them.
+/// Tells beforehand that leases with these `ttls` could not all be renewed at half of them, or that
+/// the shortest could run out while it waits for its turn.
 pub(super) fn shortfall(
     ttls: impl Iterator<Item = i64>,
     in_flight: usize,
     round_trip: Duration,
 ) -> Option<String> {
-    let needed: f64 = ttls.map(|ttl| 2.0 / ttl.max(1) as f64).sum();
+    let add = |(sum, least): (f64, i64), ttl: i64| (sum + 2.0 / ttl.max(1) as f64, least.min(ttl));
+    let (needed, shortest) = ttls.fold((0.0, i64::MAX), add);
+    // A lease is due after a third of its TTL. It may then wait for the pass that is under way, the
+    // pause after it, and a pass of `renew_all`.
+    let wait = 2 * (round_trip + LOOK_INTERVAL) + LOOK_INTERVAL;
+    let ttl_min = (1.5 * wait.as_secs_f64()).ceil() as i64;
+    if shortest.max(ETCD_TTL_MIN) < ttl_min {
+        return Some(format!(
+            "a lease of {shortest} s could run out in etcd, because the link needs a TTL of \
+             {ttl_min} s; {FEWER_LEASES}"
+        ));
+    }
     let possible = in_flight as f64 / round_trip.as_secs_f64();
     let advice = match in_flight {
         RENEWALS_IN_FLIGHT_MAX => FEWER_LEASES,
@@ -393,6 +408,16 @@ mod tests {
         assert_eq!(renewals.time_limit(), Duration::from_millis(3500));
         assert!(renewals.has_run_out(answer(0)).await.unwrap());
         assert_eq!(renewals.time_limit(), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn the_round_trip_limits_the_shortest_ttl() {
+        let check =
+            |ttl, millis| shortfall([60, ttl].into_iter(), 64, Duration::from_millis(millis));
+        assert_eq!(check(1, 300), None);
+        assert!(check(2, 600).unwrap().contains("needs a TTL of 3 s"));
+        assert_eq!(check(3, 600), None);
+        assert!(check(5, 1500).is_some());
     }
 
     #[test]
