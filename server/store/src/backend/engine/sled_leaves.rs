@@ -33,13 +33,27 @@ struct Leaf {
     next_key: Option<Vec<u8>>,
 }
 
+impl Leaf {
+    fn slab(&self) -> usize {
+        ((self.place >> SLOT_BITS) as usize).wrapping_sub(1)
+    }
+
+    /// The size of its slot, and where that begins in the slab.
+    fn slot(&self) -> Option<(u64, u64)> {
+        let size = slot_bytes(self.slab())?;
+        Some((size, size.saturating_mul(self.place % (1 << SLOT_BITS))))
+    }
+}
+
 /// Precedes a start, and reads the head of every leaf.
 ///
 /// # Errors
 ///
-/// The metadata is damaged, or a slab is of another time.
+/// The metadata is damaged, or a slab is of another time or cut short.
 pub(super) fn check(directory: &Path) -> Result<(), Error> {
-    let Some(slab) = outdated_slab(directory) else {
+    let leaves = leaves(&directory.join("metadata")).unwrap_or_default();
+    let short = short_slab(&directory.join("slabs"), &leaves);
+    let Some(slab) = short.or_else(|| slab_of_misplaced(directory, leaves)) else {
         return Ok(());
     };
     // A missing or damaged log misplaces leaves too, and is the more exact reason.
@@ -48,15 +62,34 @@ pub(super) fn check(directory: &Path) -> Result<(), Error> {
         path: directory.to_owned(),
         table: "slabs",
         key: slab.file_name().unwrap_or_default().display().to_string(),
-        reason: "the folders `metadata` and `slabs` are of different times".to_owned(),
+        reason: "the folders `metadata` and `slabs` are of different times, or this slab \
+                 has lost its end"
+            .to_owned(),
     })
 }
 
 /// A slab that holds another leaf than the metadata says. What cannot be read is left to sled,
 /// which reports that. The database may be open. Blocks.
 pub(super) fn outdated_slab(directory: &Path) -> Option<PathBuf> {
+    slab_of_misplaced(directory, leaves(&directory.join("metadata")).ok()?)
+}
+
+/// A slab that is missing, or ends before the last of its `leaves`.
+fn short_slab(slabs: &Path, leaves: &[Leaf]) -> Option<PathBuf> {
+    let mut by_slab = leaves.chunk_by(|one, next| one.slab() == next.slab());
+    by_slab.find_map(|leaves| {
+        let (size, offset) = leaves.last()?.slot()?;
+        let path = slabs.join(size.to_string());
+        let is_short = match path.metadata() {
+            Ok(found) => found.len() < offset.saturating_add(size),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        is_short.then_some(path)
+    })
+}
+
+fn slab_of_misplaced(directory: &Path, mut suspects: Vec<Leaf>) -> Option<PathBuf> {
     let (metadata, slabs) = (directory.join("metadata"), directory.join("slabs"));
-    let mut suspects = leaves(&metadata).ok()?;
     // A flush may move a leaf and reuse its slot after the metadata was read, or even move it back.
     for _ in 0..2 {
         let mut open = None;
@@ -65,7 +98,7 @@ pub(super) fn outdated_slab(directory: &Path) -> Option<PathBuf> {
         let current = leaves(&metadata).ok()?;
         suspects.retain(|leaf| current.binary_search(leaf).is_ok());
     }
-    Some(slabs.join(slot_bytes(slab_of(suspects.first()?))?.to_string()))
+    Some(slabs.join(suspects.first()?.slot()?.0.to_string()))
 }
 
 /// In the order of their places, so that each slab is read from its beginning to its end.
@@ -95,10 +128,6 @@ fn leaves(metadata: &Path) -> io::Result<Vec<Leaf>> {
     Ok(leaves)
 }
 
-fn slab_of(leaf: &Leaf) -> usize {
-    ((leaf.place >> SLOT_BITS) as usize).wrapping_sub(1)
-}
-
 /// The size of the slots in a slab, which is also the name of its file.
 fn slot_bytes(slab: usize) -> Option<u64> {
     // Up to 64 KiB, each doubling has four steps.
@@ -110,12 +139,11 @@ fn slot_bytes(slab: usize) -> Option<u64> {
 /// Whether the slot of `leaf` is intact, but holds another leaf or ends before the next one begins.
 /// `open` is the last slab that was read, with the size of its slots.
 fn is_misplaced(slabs: &Path, open: &mut Option<(u64, File)>, leaf: &Leaf) -> io::Result<bool> {
-    let size = slot_bytes(slab_of(leaf)).ok_or(io::ErrorKind::InvalidData)?;
+    let (size, offset) = leaf.slot().ok_or(io::ErrorKind::InvalidData)?;
     let (_, file) = match open.take().filter(|it| it.0 == size) {
         Some(same) => open.insert(same),
         None => open.insert((size, File::open(slabs.join(size.to_string()))?)),
     };
-    let offset = size.saturating_mul(leaf.place % (1 << SLOT_BITS));
     file.seek(SeekFrom::Start(offset))?;
     let head = BufReader::with_capacity(HEAD_BYTES, (&*file).take(size));
     let mut head = zstd::Decoder::with_buffer(head)?;
@@ -251,6 +279,10 @@ mod tests {
         assert_eq!(engine.stalling_file().unwrap(), slab);
         let refusal = opener.open(&state).unwrap_err().to_string();
         assert!(refusal.contains("of different times"), "{refusal}");
+        // An older copy may also just lack the later slots.
+        fs::write(&slab, &right[..right.len() / 8]).unwrap();
+        let refusal = opener.open(&state).unwrap_err().to_string();
+        assert!(refusal.contains("has lost its end"), "{refusal}");
         fs::write(slab, right).unwrap();
         assert_eq!(engine.stalling_file(), None);
     }
