@@ -109,14 +109,11 @@ impl Probe {
             client.quoin_version()
         );
         // Such a member answers `Status`, and refuses other calls with a code that is retried.
-        let shown = Metrics(page.unwrap_or_default()).value("quoin_state_digest_quarantined");
-        let is_quarantined = match shown {
-            Some(value) => value > 0.0,
-            None => {
-                matches!(version, Ok(Some(_))) && status.as_ref().is_ok_and(has_own_corrupt_alarm)
-            }
-        };
-        if is_quarantined {
+        let of_quoin = status
+            .as_ref()
+            .ok()
+            .filter(|_| matches!(version, Ok(Some(_))));
+        if is_quarantined(&Metrics(page.unwrap_or_default()), of_quoin) {
             let cause = format!("{endpoint}: the member is quarantined, and serves no keys");
             let next_step = QUARANTINED;
             return Some(Finding { cause, next_step });
@@ -160,6 +157,14 @@ impl Probe {
         };
         let cause = format!("{endpoint}: {cause}");
         Some(Finding { cause, next_step })
+    }
+}
+
+/// `status` is that of a Quoin, and decides at a port without the page of `metrics`.
+pub(crate) fn is_quarantined(metrics: &Metrics, status: Option<&StatusResponse>) -> bool {
+    match metrics.value("quoin_state_digest_quarantined") {
+        Some(value) => value > 0.0,
+        None => status.is_some_and(has_own_corrupt_alarm),
     }
 }
 

@@ -170,7 +170,11 @@ impl Answer {
     }
 
     pub(super) fn is_quarantined(&self) -> bool {
-        self.metrics.is_set("quoin_state_digest_quarantined")
+        let of_quoin = self
+            .status
+            .as_ref()
+            .filter(|_| self.quoin_version.is_some());
+        crate::diagnosis::is_quarantined(&self.metrics, of_quoin)
     }
 
     /// The samples that tell whether the member can take a write.

@@ -158,6 +158,10 @@ fn a_quorum_that_needs_a_member_without_its_snapshot_is_doubted_under_any_leader
     assert!(survey.has_quorum());
     survey.members[2].answer = None;
     assert!(!survey.has_quorum());
+    // A quarantined member stores entries. Without the page of metrics, its alarm tells.
+    let status = survey.members[1].answer.as_mut().unwrap().status.as_mut();
+    status.unwrap().errors = vec!["memberID:0 alarm:CORRUPT ".to_owned()];
+    assert!(survey.has_quorum());
     // Whatever has failed its read, this member stores entries.
     survey.members[1] = at(900, false);
     assert!(survey.has_quorum());
