@@ -5,13 +5,14 @@
 //! choose the wrong timeline. Other damage is only listed.
 
 use quoin_archive::{Cause, Unusable, damaged_documents};
-use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, verify};
-use serde_json::json;
+use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, Verified, verify};
+use serde_json::{Value, json};
 
 use super::list::{is_gap, timeline_json, timeline_text};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure};
 use crate::flags::Flags;
+use crate::output::Printer;
 use crate::past::archive::source::{KEY_ADVICE, STORAGE_ADVICE, Source, is_undelivered, lacks_key};
 use crate::{connect, output};
 
@@ -59,31 +60,16 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                         .filter_map(|it| repairable_name(catalog, it)),
                 );
             }
-            if is_json {
-                let mut fields = timeline_json(catalog, &found.spans, &found.faults);
-                fields["objects"] = json!(found.objects_count);
-                fields["changes"] = json!(found.changes_count);
-                fields["compared_bases"] = json!(found.compared_bases_count);
-                timelines.push(fields);
-            } else {
-                let text = format!(
-                    "{}Objects read: {}, changes: {}, bases compared with a replay: {}\n\n",
-                    timeline_text(printer, catalog, &found.spans, &found.faults),
-                    found.objects_count,
-                    found.changes_count,
-                    found.compared_bases_count,
-                );
-                output::write(text.as_bytes())?;
+            match is_json {
+                true => timelines.push(verified_json(catalog, &found)),
+                false => output::write(verified_text(printer, catalog, &found).as_bytes())?,
             }
         }
-        let included = catalogs.iter().filter(|it| source.includes(it));
-        let documents = damaged_documents(&*source.storage()?, included.map(|it| &it.timeline));
-        let documents = documents.map_err(|error| failure(&error))?;
-        let has_whole_data = complaints.is_empty();
-        complaints.extend(documents.iter().map(|name| {
-            let name = output::plain(name.as_bytes());
-            format!("{name} is damaged, so a restore may choose the wrong timeline")
-        }));
+        let diagnosis = match complaints.is_empty() {
+            true => document_advice(&source),
+            false => advice(&source, &fatal, &repairable),
+        };
+        complaints.extend(document_complaints(&source, &catalogs)?);
         let restores = complaints.is_empty() && chosen.is_ok();
         if is_json {
             output::write_json(&json!({"timelines": timelines, "whole": restores}))?;
@@ -96,14 +82,43 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return chosen.map(drop);
         }
         Err(Failure {
-            diagnosis: match has_whole_data {
-                true => document_advice(&source),
-                false => advice(&source, &fatal, &repairable),
-            },
+            diagnosis,
             ..Failure::new(STATUS_ERROR, complaints.join("\n"))
         })
     })
     .await
+}
+
+fn verified_json(catalog: &Catalog, found: &Verified) -> Value {
+    let mut fields = timeline_json(catalog, &found.spans, &found.faults);
+    fields["objects"] = json!(found.objects_count);
+    fields["changes"] = json!(found.changes_count);
+    fields["compared_bases"] = json!(found.compared_bases_count);
+    fields
+}
+
+fn verified_text(printer: Printer, catalog: &Catalog, found: &Verified) -> String {
+    format!(
+        "{}Objects read: {}, changes: {}, bases compared with a replay: {}\n\n",
+        timeline_text(printer, catalog, &found.spans, &found.faults),
+        found.objects_count,
+        found.changes_count,
+        found.compared_bases_count,
+    )
+}
+
+fn document_complaints(source: &Source, catalogs: &[Catalog]) -> Result<Vec<String>, Failure> {
+    let included = catalogs.iter().filter(|it| source.includes(it));
+    let names = damaged_documents(&*source.storage()?, included.map(|it| &it.timeline));
+    let complaint = |name: &String| {
+        let name = output::plain(name.as_bytes());
+        format!("{name} is damaged, so a restore may choose the wrong timeline")
+    };
+    Ok(names
+        .map_err(|error| failure(&error))?
+        .iter()
+        .map(complaint)
+        .collect())
 }
 
 fn document_advice(source: &Source) -> String {
