@@ -10,6 +10,13 @@ use crate::member::TICK;
 use crate::source::barrier::{self, Cause};
 use crate::source::fence::{self, Fence};
 
+/// Why a member of etcd may still raise a fence, which only a running leader here would lift.
+enum Doubt {
+    /// No endpoint of `--follow` leads to the member with this id.
+    Unlisted(u64),
+    Other(String),
+}
+
 impl Verb {
     /// Waits until the source has no fence of this cluster.
     pub(super) async fn await_settled(&mut self) -> Result<()> {
@@ -32,20 +39,35 @@ impl Verb {
                 return Err(Error::MissedCut);
             }
         }
-        if mark.is_of_etcd()
-            && let Some(doubt) = self.late_fence_doubt().await
-        {
-            // Each seed takes at most two epochs, so any further one is that of a cut.
-            let kind = match mark.epoch > 2 * mark.breaks_count {
-                true => Kind::Obstacle,
-                false => Kind::Warning,
-            };
-            let text = format!(
-                "the fence of an earlier cutover could still reach etcd, because {doubt}; keep \
-                 this cluster running until `quoinctl move abort` confirms that etcd has none"
-            );
-            self.note(kind, text);
-            return Ok(());
+        // Each seed takes at most two epochs, so any further one is that of a cut.
+        let has_tried_cut = mark.epoch > 2 * mark.breaks_count;
+        let doubt = match mark.is_of_etcd() {
+            true => self.late_fence_doubt().await,
+            false => None,
+        };
+        match doubt {
+            // The operator has accepted this with the cut's `--force`.
+            Some(Doubt::Unlisted(id)) if has_tried_cut => {
+                let text = format!(
+                    "etcd's member {id:x} is missing from --follow; if it hangs, it could still \
+                     raise the fence of an earlier cutover"
+                );
+                self.note(Kind::Warning, text);
+            }
+            Some(Doubt::Other(doubt)) => {
+                let kind = if has_tried_cut {
+                    Kind::Obstacle
+                } else {
+                    Kind::Warning
+                };
+                let text = format!(
+                    "the fence of an earlier cutover could still reach etcd, because {doubt}; keep \
+                     this cluster running until `quoinctl move abort` confirms that etcd has none"
+                );
+                self.note(kind, text);
+                return Ok(());
+            }
+            Some(Doubt::Unlisted(_)) | None => {}
         }
         let text = match mark.is_halted {
             true => "this cluster has stopped following the source, and has no fence there",
@@ -55,8 +77,7 @@ impl Verb {
         Ok(())
     }
 
-    /// Why a member of etcd may still raise a fence, which only a running leader here would lift.
-    async fn late_fence_doubt(&self) -> Option<String> {
+    async fn late_fence_doubt(&self) -> Option<Doubt> {
         let (local, fence) = (&self.local, Fence::of(&self.local.mark()));
         let mut is_seen = false;
         let checked = async {
@@ -67,16 +88,20 @@ impl Verb {
                 is_seen = true;
                 sleep(TICK / 4).await;
             }
-            Result::Ok(missed.filter(|it| it.cause != Cause::Unlisted))
+            Result::Ok(missed)
         };
         let checked = within(2 * SESSION_TIMEOUT, "etcd's members", checked).await;
-        match checked.flatten() {
-            Ok(missed) => Some(format!(
-                "its member {:x} hangs or is down (start or remove it)",
-                missed?.member_id
-            )),
-            Err(_) if is_seen => Some("it has one that is not lifted yet".to_owned()),
-            Err(error) => Some(format!("it could not be asked ({})", error_chain(&error))),
-        }
+        Some(Doubt::Other(match checked.flatten() {
+            Ok(None) => return None,
+            Ok(Some(missed)) if missed.cause == Cause::Unlisted => {
+                return Some(Doubt::Unlisted(missed.member_id));
+            }
+            Ok(Some(missed)) => {
+                let id = missed.member_id;
+                format!("its member {id:x} hangs or is down (start or remove it)")
+            }
+            Err(_) if is_seen => "it has one that is not lifted yet".to_owned(),
+            Err(error) => format!("it could not be asked ({})", error_chain(&error)),
+        }))
     }
 }
