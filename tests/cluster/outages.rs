@@ -83,7 +83,12 @@ async fn a_follower_catches_up_after_a_relay_discarded_bytes_in_either_direction
         assert!(discard.bites() > 0);
         assert_members_agree(&cluster).await;
         let id = hex_id(&cluster, follower).await;
-        let warning = ["lost TCP streaming connection with remote peer", &id];
+        // If the leader has not dialled again since the first round, it has no connection of its
+        // own to lose, and closes the follower's.
+        let warning = match way == (there, back) {
+            true => ["lost TCP streaming connection with remote peer", &id],
+            false => ["TCP streaming connection", &id],
+        };
         wait_line(&mut cluster, leader, skip, &warning).await;
     }
 }
