@@ -80,14 +80,18 @@ impl Difference<'_> {
     /// which a revert is to bring back.
     pub fn is_claim(&self, lease: i64) -> bool {
         let sign = if lease < 0 { "-" } else { "" };
+        let name = format!("/{sign}{:x}", lease.unsigned_abs());
+        // A session of Quoin's client adds a number, and only to the keys of its locks.
+        let digits = self.key.iter().rev().take_while(|it| it.is_ascii_digit());
+        let stem = &self.key[..self.key.len() - digits.count()];
+        let is_numbered = stem != self.key && stem.ends_with(format!("{name}-").as_bytes());
+        let is_named = is_numbered || self.key.ends_with(name.as_bytes());
         lease != 0
-            && matches!(
-                (self.past, self.present),
-                (None, Some(_)) | (Some([]), None)
-            )
-            && self
-                .key
-                .ends_with(format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes())
+            && match (self.past, self.present) {
+                (None, Some(_)) | (Some([]), None) => is_named,
+                (Some(_), None) => is_numbered,
+                _ => false,
+            }
     }
 
     /// The uid of an object that was deleted and made again, and that gets its old uid back. The
@@ -233,6 +237,27 @@ mod tests {
             present,
         }
         .verdict(&Scope::default())
+    }
+
+    #[test]
+    fn a_claim_is_named_after_its_lease_with_or_without_the_number_of_a_session() {
+        let (empty, value) = (Some(&b""[..]), Some(&b"host"[..]));
+        for (key, past, present, expected) in [
+            ("job/a1", None, empty, true),
+            ("job/a1", empty, None, true),
+            ("job/a1", value, None, false),
+            ("job/a1-0", None, empty, true),
+            ("job/a1-17", empty, None, true),
+            ("job/a1-17", value, None, true),
+            ("job/a1-17", value, empty, false),
+            ("job/a1-", None, empty, false),
+            ("job/a17", None, empty, false),
+            ("job/ba1-17", None, empty, false),
+        ] {
+            let key = key.as_bytes();
+            let found = Difference { key, past, present }.is_claim(0xa1);
+            assert_eq!(found, expected, "{}", key.escape_ascii());
+        }
     }
 
     #[test]
