@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoin_client::proto::etcdserverpb::AuthUserChangePasswordRequest;
-use quoin_client::recipe::{PrefixCache, Session};
-use quoin_client::{Client, Config, Credentials, Error, Put};
+use quoin_client::recipe::{Mutex, MutexGuard, PrefixCache, Session};
+use quoin_client::{Client, Config, Credentials, Error, Get, Put, Txn};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving::start_follower, wait};
 
@@ -291,6 +291,46 @@ async fn a_released_lock_that_comes_back_is_released_again() {
         .unwrap();
     assert_eq!(client.get(held.key()).await.unwrap().count, 1);
     assert_eq!(client.get(&own).await.unwrap().count, 1);
+}
+
+#[tokio::test]
+async fn a_holder_loses_its_lock_when_the_key_of_the_holder_before_comes_back() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let lease = async || {
+        client
+            .grant(std::time::Duration::from_secs(600))
+            .await
+            .unwrap()
+    };
+    let [first, second] = [lease().await, lease().await].map(|it| Mutex::new(&client, "job", it));
+    let former = first.lock().await.unwrap();
+    let queued = wait::until("the waiter", wait::DEADLINE, async || {
+        let count = client.get(Get::prefix("job/")).await.unwrap().count;
+        (count == 2).then_some(()).ok_or(count)
+    });
+    tokio::select! {
+        _ = second.lock() => panic!("the lock has two holders"),
+        queued = queued => queued.unwrap(),
+    }
+    let data = cluster.member(0).unwrap().data.clone();
+    cluster.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    start(&mut cluster, &[0]).await;
+    assert!(second.try_lock().await.unwrap().is_none());
+    former.unlock().await.unwrap();
+    let guard = soon(second.lock()).await.unwrap();
+    let passes = async |guard: &MutexGuard| {
+        let guarded = Txn::new().when(guard.is_held()).when(guard.is_first());
+        client.txn(guarded).await.unwrap().succeeded
+    };
+    assert!(passes(&guard).await && !passes(&former).await);
+
+    cluster.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    start(&mut cluster, &[0]).await;
+    soon(guard.lost()).await;
+    assert!(!passes(&guard).await && passes(&former).await);
 }
 
 #[tokio::test]

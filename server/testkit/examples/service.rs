@@ -48,7 +48,12 @@ async fn report(
         );
         // The store checks the office itself, also for a write that arrives late.
         if !client
-            .txn(Txn::new().when(office.is_held()).then(write))
+            .txn(
+                Txn::new()
+                    .when(office.is_held())
+                    .when(office.is_first())
+                    .then(write),
+            )
             .await?
             .succeeded
         {

@@ -132,13 +132,19 @@ impl Leadership {
         self.guard.is_held()
     }
 
+    /// As [`MutexGuard::is_first`].
+    pub fn is_first(&self) -> Compare {
+        self.guard.is_first()
+    }
+
     /// Replaces the leader's value without another election.
     ///
     /// # Errors
     /// [`Error::NotElected`] if the leadership has ended; otherwise as for [`Client::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let put = Put::new(self.key().clone(), value).lease(self.lease);
-        let reply = self.client.txn(Txn::new().when(self.is_held()).then(put));
+        let guarded = Txn::new().when(self.is_held()).when(self.is_first());
+        let reply = self.client.txn(guarded.then(put));
         match reply.await?.succeeded {
             true => Ok(()),
             false => Err(Error::NotElected),

@@ -23,7 +23,8 @@ const PURSUIT_MAX: Duration = Duration::from_secs(15 * 60);
 /// A held lock or a won election. Dropping it releases it in the background.
 ///
 /// A process that is paused can lose the lock without noticing in time. Guard writes to the
-/// cluster with [`Lock::is_held`], and writes elsewhere with [`Lock::create_revision`].
+/// cluster with [`Lock::is_held`] and [`Lock::is_first`], and writes elsewhere with
+/// [`Lock::create_revision`].
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
@@ -92,7 +93,13 @@ impl Lock {
         self.guard.is_held()
     }
 
-    /// Waits until the lock is lost: the session has ended, or the key was deleted. Cancel safe.
+    /// As [`MutexGuard::is_first`].
+    pub fn is_first(&self) -> Compare {
+        self.guard.is_first()
+    }
+
+    /// Waits until the lock is lost: the session has ended, the key was deleted, or a restore has
+    /// brought an older key back. Cancel safe.
     pub async fn lost(&self) {
         tokio::select! {
             _ = self.claim.session.lost() => {}
@@ -106,7 +113,8 @@ impl Lock {
     /// [`Error::NotElected`] if the lock is lost; otherwise as for [`Client::put`].
     pub async fn proclaim(&self, value: impl AsRef<[u8]>) -> Result<(), Error> {
         let put = Put::from((self.key(), value)).lease(self.claim.session.lease());
-        let reply = self.client().txn(Txn::new().when(self.is_held()).then(put));
+        let guarded = Txn::new().when(self.is_held()).when(self.is_first());
+        let reply = self.client().txn(guarded.then(put));
         match reply.await?.succeeded {
             true => Ok(()),
             false => Err(Error::NotElected),

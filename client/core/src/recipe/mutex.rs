@@ -38,6 +38,7 @@ pub struct Mutex {
 #[derive(Debug)]
 pub struct MutexGuard {
     client: Client,
+    prefix: String,
     key: Bytes,
     create_revision: i64,
     header: ResponseHeader,
@@ -107,6 +108,7 @@ impl Mutex {
         let oldest = oldest_create_revision(reply)?;
         let guard = MutexGuard {
             client: self.client.clone(),
+            prefix: self.prefix.clone(),
             key: self.key.clone(),
             create_revision: own,
             header: reply.header.unwrap_or_default(),
@@ -181,12 +183,8 @@ impl Mutex {
     /// Waits until no key older than `own` is left.
     async fn wait_for_older(&self, own: &MutexGuard) -> Result<(), Error> {
         loop {
-            let newest_older = Get::prefix(self.prefix.clone())
-                .sort(SortTarget::Create, SortOrder::Descend)
-                .limit(1)
-                .create_revisions(0, own.create_revision - 1);
             let read = self.client.before_read();
-            let reply = self.client.get(newest_older).await?;
+            let reply = self.client.get(own.newest_older()).await?;
             let Some(older) = reply.kvs.first() else {
                 return Ok(());
             };
@@ -225,8 +223,16 @@ impl MutexGuard {
         Compare::create_revision(self.key.clone(), equal, self.create_revision)
     }
 
-    /// Waits until the key is seen to be gone. A holder that is cut off sees nothing, so wait for
-    /// [`crate::LeaseKeeper::lost`] too. Cancel safe.
+    /// A second condition, beside [`Self::is_held`]: the lock has no older key. A restore or a
+    /// standby's promotion can bring back the key of the holder before, and leave this one waiting.
+    pub fn is_first(&self) -> Compare {
+        let greater = quoin_proto::etcdserverpb::compare::CompareResult::Greater;
+        Compare::create_revision(self.prefix.clone(), greater, self.create_revision - 1)
+            .for_prefix()
+    }
+
+    /// Waits until the key is seen to be gone, or to be behind an older one again. A holder that is
+    /// cut off sees nothing, so wait for [`crate::LeaseKeeper::lost`] too. Cancel safe.
     pub async fn lost(&self) {
         while self.watch_key().await.is_err() {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -239,10 +245,21 @@ impl MutexGuard {
         let revision = reply.header.map_or(0, |header| header.revision);
         match reply.kvs.first() {
             Some(pair) if pair.create_revision == self.create_revision => {
-                wait_for_delete(read, pair, revision + 1).await
+                // Only another history has an older key, and each change of history ends the watch.
+                match self.client.get(self.newest_older()).await?.kvs.is_empty() {
+                    true => wait_for_delete(read, pair, revision + 1).await,
+                    false => Ok(()),
+                }
             }
             _ => Ok(()),
         }
+    }
+
+    fn newest_older(&self) -> Get {
+        Get::prefix(self.prefix.clone())
+            .sort(SortTarget::Create, SortOrder::Descend)
+            .limit(1)
+            .create_revisions(0, self.create_revision - 1)
     }
 
     /// Releases the lock. After an error it may still be held: call again, or let
