@@ -211,6 +211,10 @@ async fn supervise(
     };
     if is_managed && matches!(end, End::Itself(MemberEnd::Removed)) {
         // A scale-down signals the member about now; the signal waits until the data is set aside.
+        let overseen = Signals::listen().and_then(|own| oversee_shutdown(own, &end, 1));
+        if let Err(error) = overseen {
+            tracing::warn!(%error, "no signal can end this member until its data is set aside");
+        }
         server.shutdown(FAILED_PATIENCE).await;
         return retire(&config, was_ready, &mut signals).await;
     }
@@ -229,7 +233,7 @@ async fn supervise(
         End::Itself(MemberEnd::Failed(_)) => {}
     }
     tracing::info!("closing etcd server");
-    if let Err(error) = oversee_shutdown(signals, &end) {
+    if let Err(error) = oversee_shutdown(signals, &end, 0) {
         tracing::warn!(%error, "this shutdown has no time limit; a signal ends it at once");
         ends_at_once.store(true, Ordering::SeqCst);
     }
@@ -238,16 +242,19 @@ async fn supervise(
     Ok(end)
 }
 
-/// Ends the process at a further signal, or once the shutdown of a failed member is overdue: no
-/// supervisor restarts a member that stays. The log makes both safe.
+/// Ends the process at the signal that follows `expected_count` others, or once the shutdown of a
+/// failed member is overdue: no supervisor restarts a member that stays. The log makes both safe.
 ///
 /// This needs a thread of its own, because an engine syncs its files on the thread that drops it.
-fn oversee_shutdown(mut signals: Signals, end: &End) -> std::io::Result<()> {
+fn oversee_shutdown(mut signals: Signals, end: &End, expected_count: usize) -> std::io::Result<()> {
     let failure = match end {
         End::Itself(MemberEnd::Failed(reason)) => Some(reason.clone()),
         _ => None,
     };
     let oversee = async move {
+        for _ in 0..expected_count {
+            signals.next().await;
+        }
         tokio::select! {
             signal = signals.next() => {
                 let text = "received another signal; stopping at once";

@@ -1,10 +1,10 @@
 //! A member ends although its disk hangs, in each thread mode.
 
-use std::{fs, os::unix::process::ExitStatusExt as _};
+use std::{fs, net::TcpStream, os::unix::process::ExitStatusExt as _};
 
 use futures_util::future::join_all;
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::wait::DEADLINE;
+use quoin_tests::wait::{self, DEADLINE};
 
 use crate::support::put;
 
@@ -52,4 +52,26 @@ async fn a_second_signal_ends_a_member_whose_syncs_hang() {
         cluster.kill(0).unwrap();
     };
     join_all([0, 2].map(run)).await;
+}
+
+#[tokio::test]
+async fn repeated_signals_end_a_managed_member_that_was_removed_while_its_syncs_hang() {
+    let options = Options::new(3).interposed().flags(["--manage-membership"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let hung = (leader + 1) % 3;
+    let port = cluster.member(hung).unwrap().client_port;
+    cluster.control(hung).unwrap().hang_syncs(true).unwrap();
+    cluster.remove_member(leader, hung).await.unwrap();
+    let is_closed = || TcpStream::connect(("127.0.0.1", port)).is_err();
+    wait::until_true("the closed port", DEADLINE, is_closed)
+        .await
+        .unwrap();
+    // Signals that arrive together count as one.
+    let process = cluster.process(hung).unwrap();
+    let has_ended = || process.ended().is_some() || process.terminate().is_err();
+    wait::until_true("the exit", DEADLINE, has_ended)
+        .await
+        .unwrap();
+    cluster.kill(hung).unwrap();
 }
