@@ -5,7 +5,8 @@
 
 use serde_json::Value;
 
-use crate::{Error, Storage, Timeline, document, owner, restore_point};
+use crate::object::parse_epoch;
+use crate::{Error, Storage, Timeline, document, owner, restore_point, site_document};
 
 /// The documents of a timeline whose content is read. `timeline.json` is checked as the head.
 const STEMS: [&str; 7] = [
@@ -26,14 +27,20 @@ pub fn damaged_documents<'a>(
     storage: &dyn Storage,
     timelines: impl Iterator<Item = &'a Timeline>,
 ) -> Result<Vec<String>, Error> {
-    let mut names = json_names(storage, "")?;
-    // The operator may keep files of their own there.
+    // The operator, or a tool that copies the archive, may add files of their own.
+    let is_site = |name: &str| {
+        let digits = name.strip_prefix("site-").and_then(|it| it.get(..16));
+        let site = digits.and_then(|it| u64::from_str_radix(it, 16).ok());
+        site.is_some_and(|it| site_document(it) == name)
+    };
+    let is_epoch = |name: &str| name.strip_suffix(".json").and_then(parse_epoch).is_some();
     let fixed = [owner::NAME, owner::CLAIMANT_NAME, restore_point::NAME];
-    names.retain(|name| fixed.contains(&name.as_str()) || name.starts_with("site-"));
+    let mut names = Vec::from(fixed.map(str::to_owned));
+    names.extend(list(storage, "", is_site)?);
     for timeline in timelines {
         names.extend(STEMS.map(|stem| timeline.document(stem)));
         let epochs = format!("{}/epochs", timeline.id());
-        let files = json_names(storage, &epochs)?.into_iter();
+        let files = list(storage, &epochs, is_epoch)?.into_iter();
         names.extend(files.map(|name| format!("{epochs}/{name}")));
     }
     let mut damaged = Vec::new();
@@ -48,10 +55,14 @@ pub fn damaged_documents<'a>(
     Ok(damaged)
 }
 
-fn json_names(storage: &dyn Storage, folder: &str) -> Result<Vec<String>, Error> {
+fn list(
+    storage: &dyn Storage,
+    folder: &str,
+    is_wanted: fn(&str) -> bool,
+) -> Result<Vec<String>, Error> {
     let mut names = Vec::new();
     let listed = storage.list(folder, ("", "~"), &mut |name, _| {
-        names.extend(name.ends_with(".json").then(|| name.to_owned()));
+        names.extend(is_wanted(name).then(|| name.to_owned()));
     });
     listed.map_err(Error::storage("list", "the archive"))?;
     Ok(names)
@@ -68,7 +79,7 @@ mod tests {
     #[test]
     fn each_kind_of_document_is_named_once_it_is_emptied_or_altered() {
         let timeline = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
-        let (storage, epoch) = (timeline.storage(), timeline.document("epochs/1"));
+        let (storage, epoch) = (timeline.storage(), timeline.document("epochs/1-a"));
         document::write(storage, owner::NAME, &Owner::default()).unwrap();
         document::write(storage, &epoch, &u64::MAX).unwrap();
         timeline.write_site(7).unwrap();
@@ -77,11 +88,14 @@ mod tests {
         timeline
             .write_followed(Followed { until, epoch: 1 })
             .unwrap();
-        document::write_json(storage, "notes.json", &"the operator's").unwrap();
+        let copied = timeline.document("epochs/._1-a");
+        for name in ["notes.json", "site-notes.json", &copied] {
+            document::write_json(storage, name, &"foreign").unwrap();
+        }
         let damaged = || damaged_documents(storage, [&timeline].into_iter()).unwrap();
         assert_eq!(damaged(), [""; 0]);
 
-        let site = crate::site_document(7);
+        let site = site_document(7);
         for name in [&epoch, owner::NAME, &site] {
             storage.create(name).unwrap().finish().unwrap();
         }

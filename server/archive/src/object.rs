@@ -127,7 +127,7 @@ pub(crate) fn epoch_text(id: EpochId) -> String {
     format!("{}-{:016x}", id.term, id.nonce)
 }
 
-fn parse_epoch(text: &str) -> Option<EpochId> {
+pub(crate) fn parse_epoch(text: &str) -> Option<EpochId> {
     let (term, nonce) = text.split_once('-')?;
     Some(EpochId {
         term: term.parse().ok()?,

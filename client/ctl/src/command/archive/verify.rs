@@ -123,8 +123,9 @@ fn document_complaints(source: &Source, catalogs: &[Catalog]) -> Result<Vec<Stri
 
 fn document_advice(source: &Source) -> String {
     format!(
-        "Next: put it back from a copy of the storage, or delete it, because it counts as missing \
-         already. Then check the timelines' roles with `quoinctl archive list {}`",
+        "Next: put it back from a copy of the storage. Without owner.json the owner is a guess, \
+         which may be a drill, so name the right one with `quoinctl archive take-over {} \
+         --timeline=ID`. Any other record counts as missing already, and can be deleted",
         source.word()
     )
 }
