@@ -250,6 +250,14 @@ impl World {
         let Some(id) = chosen.filter(|_| ids.len() > MEMBERS_MIN) else {
             return;
         };
+        self.remove_through(node, id);
+    }
+
+    pub(super) fn remove_through(&mut self, node: Node, id: u64) {
+        if !self.kinds.members {
+            // Such a run loses at most one member.
+            self.quorum_min = (self.members.len() - 1) / 2 + 1;
+        }
         self.record.note("remove", &[id]);
         self.around.oracle.asks_to_remove(id);
         self.change_members(node, id, MembershipChange::Remove(id));

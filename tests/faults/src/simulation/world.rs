@@ -33,7 +33,7 @@ pub(super) struct World {
     /// What the run begins with.
     field: Option<Situation>,
     /// The least that a quorum can be in this run.
-    quorum_min: usize,
+    pub(super) quorum_min: usize,
     pub(super) record: Record,
     oracle: Oracle,
     pub(super) network: Network,

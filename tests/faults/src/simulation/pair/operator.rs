@@ -55,18 +55,26 @@ impl Pair {
         self.act(self.standby(), request);
     }
 
-    /// Follows the status's advice. Only a new term revives a lease that has run out behind the
-    /// fence, and a lone member has nobody to pass its leadership to.
-    pub(super) fn restart_lone_etcd(&mut self) {
+    /// Does to etcd what the follower's status advises.
+    pub(super) fn follow_advice(&mut self) {
         let [etcd, follower] = self.worlds.each_ref().map(World::leader);
-        let is_lone = etcd
-            .and_then(|it| it.node())
-            .is_some_and(|it| it.voters().len() == 1);
-        let status = follower
-            .and_then(|it| it.running())
-            .map(|it| it.mover().weak_status()());
-        let is_advised = status.is_some_and(|it| it.problem.contains("restart its leader"));
-        if is_lone && is_advised && self.random.chance(300) {
+        let (Some(etcd), Some(follower)) = (
+            etcd.and_then(|it| it.node()).cloned(),
+            follower.and_then(|it| it.running()),
+        ) else {
+            return;
+        };
+        let problem = follower.mover().weak_status()().problem;
+        // A rollback waits for every member, and one that has refused its log never returns.
+        let mut members = self.worlds[SOURCE].members.values();
+        let lost_id = members.find(|it| it.is_lost).map(|it| it.id);
+        if let Some(id) = lost_id.filter(|id| problem.contains(&format!("member remove {id:x}`"))) {
+            self.worlds[SOURCE].remove_through(etcd.clone(), id);
+        }
+        // Only a new term revives a lease that has run out behind the fence, and a lone member has
+        // nobody to pass its leadership to.
+        let is_lone = etcd.voters().len() == 1;
+        if is_lone && problem.contains("restart its leader") && self.random.chance(300) {
             self.worlds[SOURCE].strike(Fault::Restart {
                 victim: Victim::Leader,
                 back_after: 1,

@@ -21,7 +21,7 @@ impl Pair {
         self.repeat(
             "no switch succeeds after healing",
             |pair| {
-                pair.restart_lone_etcd();
+                pair.follow_advice();
                 pair.switch(0);
             },
             |pair| {
