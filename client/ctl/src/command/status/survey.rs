@@ -87,8 +87,11 @@ impl Survey {
 
     /// Whether other clients' writes show what a trial write would have.
     pub(super) fn has_stalled_commit(&self) -> bool {
-        let mut serving = self.answers().filter(|it| it.has_quorum);
-        self.are_disks_untried && serving.any(|it| it.vitals().has_stalled_commit())
+        // A member that serves knows best. The cause of the stall may hold up all reads too.
+        let is_served = self.answers().any(|it| it.has_quorum);
+        let mut informed =
+            (self.answers()).filter(|it| it.has_quorum || !is_served && it.has_leader());
+        self.are_disks_untried && informed.any(|it| it.vitals().has_stalled_commit())
     }
 
     /// The member that knows best what concerns the whole cluster.

@@ -173,12 +173,17 @@ fn a_stalled_commit_shows_at_a_port_without_the_page_of_metrics() {
         it.metrics = Metrics::default();
         it.status_metrics = Metrics::of_status("a=1 quoin_raft_commit_wait_seconds=6");
     });
-    let survey = Survey {
+    let mut survey = Survey {
         members: vec![waiting],
         are_disks_untried: true,
         ..Survey::default()
     };
     assert!(!survey.has_quorum());
+    // It is still named if the leader's read has timed out, but not beside a member that serves.
+    survey.members[0].answer.as_mut().unwrap().has_quorum = false;
+    assert!(survey.has_stalled_commit());
+    survey.members.push(changed(|_| {}));
+    assert!(survey.has_quorum());
 }
 
 #[test]
