@@ -31,7 +31,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         // Whoever paused for too long has lost the lock without knowing. A
         // write guarded by it is refused then.
         written = client.txn(
-            Txn::new().when(guard.is_held()).when(guard.is_first()).then(Put::new("example-locked", "mine")),
+            Txn::new()
+                .when(guard.is_held())
+                .when(guard.is_first())
+                .then(Put::new("example-locked", "mine")),
         ) => print(&format!("wrote under the lock: {}", written?.succeeded)),
         reason = keeper.lost() => print(&format!("lost the lock: {reason}")),
     }
