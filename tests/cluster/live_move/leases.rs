@@ -170,3 +170,28 @@ async fn clients_of_two_members_hand_ids_over() {
         assert!(lease.contains("TTL(3000s)"), "{lease}");
     }
 }
+
+#[tokio::test]
+async fn a_client_that_renews_at_etcd_now_and_then_stops_the_cut_until_it_has_moved() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let renewal = format!("lease keep-alive {} --once", grant(&etcd, 15));
+    ctl(&etcd, &renewal).unwrap();
+    let looks_count = || quoin.logs()[0].1.matches("looking for renewals").count();
+    let cut_beside = |renewed: &Cluster| {
+        let before = looks_count();
+        std::thread::scope(|scope| {
+            let cut = scope.spawn(|| ctl(&quoin, "move cut --yes --max-pause=20s"));
+            while !cut.is_finished() {
+                // The client is idle during the short look for any client.
+                let is_due = looks_count() > before;
+                ctl(if is_due { renewed } else { &quoin }, &renewal).unwrap();
+                std::thread::sleep(std::time::Duration::from_millis(200));
+            }
+            cut.join().unwrap()
+        })
+    };
+    let refusal = cut_beside(&etcd).unwrap_err();
+    assert!(refusal.contains("renews its lease at"), "{refusal}");
+    let report = cut_beside(&quoin).unwrap();
+    assert!(report.contains("no other client has renewed"), "{report}");
+}

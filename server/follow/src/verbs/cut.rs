@@ -103,8 +103,11 @@ impl Verb {
             self.check_primary(&primary_status(&following).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
-        // This ends the session, and can take so long that the findings above are outdated.
+        // These can take so long that the findings above are outdated. The second ends the session.
         let began = Instant::now();
+        if source.is_etcd() {
+            self.check_stragglers().await?;
+        }
         self.check_hashes().await?;
         let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
         if is_cut && source.is_etcd() && began.elapsed() > TICK / 2 {

@@ -6,6 +6,7 @@ mod comparison;
 mod cut;
 mod jobs;
 mod manual;
+mod stragglers;
 mod unfenced;
 mod verb;
 
