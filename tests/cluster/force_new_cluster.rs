@@ -8,6 +8,7 @@ use quoin_tests::{
     workload::{Load, PREFIX},
 };
 
+use crate::client_tls::{command, finish};
 use crate::support::{assert_bumped, assert_members_agree, get, local, put};
 
 const FORCED: &str = "--force-new-cluster";
@@ -115,4 +116,29 @@ async fn a_bump_cancels_old_watchers_survives_a_crash_and_reaches_new_members() 
     assert_eq!(get(&cluster, joined, "key").await.as_deref(), Some("kept"));
     assert_eq!(put(&cluster, joined, "key", "new").await, expected + 1);
     assert_members_agree(&cluster).await;
+}
+
+#[tokio::test]
+async fn status_reports_the_flag_once_the_member_has_peers_again() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let status = async |cluster: &Cluster, is_reported: bool| {
+        let line = format!("--endpoints={} status", cluster.url(0));
+        let seen = wait::until("the status", wait::DEADLINE, async || {
+            let (code, output, _) = finish(&mut command(&line), "");
+            let is_named = output.contains("still has --force-new-cluster");
+            let is_expected = is_named == is_reported && (code != 0) == is_reported;
+            is_expected.then_some(()).ok_or(output)
+        });
+        seen.await.unwrap();
+    };
+    for flags in [&[FORCED][..], &[]] {
+        cluster.terminate(0).await.unwrap();
+        cluster.set_flags(0, flags).unwrap();
+        crate::managed::start(&mut cluster, &[0]).await;
+        status(&cluster, false).await;
+        if !flags.is_empty() {
+            cluster.grow(0).await.unwrap();
+            status(&cluster, true).await;
+        }
+    }
 }

@@ -1,7 +1,8 @@
 //! Checks the files that a member needs to open only when it starts. A file that an operator
 //! has deleted or broken would otherwise show first when the member cannot start.
 //!
-//! It also checks a managed member's `--initial-cluster`, which counts only on an empty volume.
+//! It also checks two flags: a managed member's `--initial-cluster`, which counts only on an empty
+//! volume, and `--force-new-cluster`, which acts again at the next start.
 //! TLS files and the key file are reloaded in use, and report their own failures.
 
 use std::path::{Path, PathBuf};
@@ -63,6 +64,20 @@ pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
         let own = files.clone();
         let check = move || own.iter().flatten().try_for_each(|it| check_log(it));
         spawn(context, flag, &files, check);
+    }
+    check_flags(config, context);
+}
+
+fn check_flags(config: &Arc<ServerConfig>, context: &Context) {
+    if config.force_new_cluster {
+        let node = context.node.clone();
+        let check = move || match node.membership().len() {
+            ..=1 => Ok(()),
+            count => Err(io::Error::other(format!("the cluster has {count} members"))),
+        };
+        let warning = "the next start would remove the other members, and lose the writes that \
+                       only they have; restart this member without --force-new-cluster";
+        repeat(context, "force-new-cluster", warning, check);
     }
     if config.extended().manages_membership && !config.discovers() {
         let (own, node, id) = (

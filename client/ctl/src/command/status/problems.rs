@@ -320,6 +320,14 @@ impl Findings {
                 self.add("initial-cluster", problem, next);
                 continue;
             }
+            if flag.contains("force-new-cluster") {
+                let problem = format!(
+                    "{name} still has --force-new-cluster; its next start would remove the other \
+                     members, and may lose writes"
+                );
+                self.add("forced", problem, "restart it now without that flag");
+                continue;
+            }
             let problem = format!("{name} cannot use a file ({flag}), and would not start again");
             self.add(
                 "start-file",

@@ -58,6 +58,10 @@ fn each_metric_has_its_finding() {
             r#"quoin_start_file_failing{flag="initial-cluster"} 1"#,
             "initial-cluster",
         ),
+        (
+            r#"quoin_start_file_failing{flag="force-new-cluster"} 1"#,
+            "forced",
+        ),
         ("quoin_backend_step_seconds 30", ""),
         ("quoin_backend_step_seconds 31", "backend-stalls"),
         ("quoin_move_phase 2", ""),
