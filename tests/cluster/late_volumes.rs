@@ -5,6 +5,7 @@ use std::{fs, path::Path};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 
+use crate::client_tls::{command, finish};
 use crate::forks::{QUICK, stop};
 use crate::managed::{MANAGED, separate_log, start, wait_logged};
 use crate::recover::{contents, plan, refusal};
@@ -387,4 +388,26 @@ async fn wait_metric(port: u16, name: &str, value: f64) {
         }
     });
     shown.await.unwrap();
+}
+
+#[tokio::test]
+async fn status_reports_an_unmanaged_leader_that_archives_to_its_own_disk() {
+    let root = tempfile::tempdir().unwrap();
+    let url = |name| format!("--archive=file://{}", root.path().join(name).display());
+    let options = Options::new(2).flags(QUICK);
+    let mut cluster = Cluster::prepare(options.flags(["--archive-interval=100ms"])).unwrap();
+    cluster.set_flags(0, &[&url("local")]).unwrap();
+    let flags = [&url("shared"), "--leader-priority=0"];
+    cluster.set_flags(1, &flags).unwrap();
+    start(&mut cluster, &[0, 1]).await;
+    let port = cluster.member(1).unwrap().client_port;
+    wait_metric(port, "quoin_archive_check_failing", 1.0).await;
+    let line = format!("--endpoints={} status", cluster.url(0));
+    let (code, output, _) = finish(&mut command(&line), "");
+    assert!(code != 0 && output.contains("archive verify"), "{output}");
+
+    cluster.terminate(0).await.unwrap();
+    cluster.set_flags(0, &[&url("shared")]).unwrap();
+    start(&mut cluster, &[0]).await;
+    wait_metric(port, "quoin_archive_check_failing", 0.0).await;
 }

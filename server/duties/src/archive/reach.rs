@@ -1,7 +1,7 @@
-//! A managed member checks that its own `--archive` leads to the cluster's timeline.
+//! Each member checks that its own `--archive` leads to the cluster's timeline.
 //!
-//! The leader uploads, but any member may be the one that restores, and each has its own flags,
-//! mounts and credentials.
+//! Each has its own flags, mounts and credentials. So only the followers can tell that the leader
+//! uploads to its own disk, and any managed member may be the one that restores.
 
 use std::{sync::Arc, time::Duration};
 
@@ -67,15 +67,11 @@ impl Looks {
     }
 }
 
-/// Runs until dropped; returns at once if this member never restores, or the checks are off.
+/// Runs until dropped; returns at once if the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let (mut looks, mut attempt) = (Looks::default(), Attempt::None);
     let mut tried_timeline = String::new();
-    while let Some(check_interval) = archive
-        .config
-        .check_interval
-        .filter(|_| archive.is_managed())
-    {
+    while let Some(check_interval) = archive.config.check_interval {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
         if mark.timeline != tried_timeline {
@@ -104,7 +100,8 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
         };
         // A restore is not meant to choose the timeline of a cluster that is not the owner.
         let is_owner = archive.figures.lock().is_owner;
-        let is_moot = matches!(attempt, Attempt::Inconclusive) && !is_owner;
+        let is_moot =
+            !archive.is_managed() || matches!(attempt, Attempt::Inconclusive) && !is_owner;
         if miss.is_none() && !is_moot && attempt.is_outdated(check_interval, end) {
             let storage = Arc::clone(&archive.target.storage);
             let tried = blocking::run_at_low_priority("archive", move || {
@@ -126,8 +123,8 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             tracing::warn!(
                 url = %archive.config.url,
                 error = miss,
-                "this member could not restore the archive; check its --archive, mount and \
-                 credentials, and that no other cluster uploads to it"
+                "this member could not restore the archive; check the --archive, mount and \
+                 credentials here and at the leader, and that no other cluster uploads to it"
             );
         }
         archive.figures.lock().is_out_of_reach = is_out_of_reach;
