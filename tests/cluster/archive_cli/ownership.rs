@@ -120,6 +120,20 @@ async fn a_drill_while_production_is_down_makes_the_restore_wait_for_an_operator
 }
 
 #[tokio::test]
+async fn a_drill_is_not_restored_unattended_after_the_record_of_the_owner_is_lost() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "successor"]).await;
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.lose_disk();
+    site.wait_logged(&format!("in timeline {}", ids[1])).await;
+    let line = format!("archive take-over archive --timeline={}", ids[0]);
+    site.run(&line, 0);
+    assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
 async fn a_live_owner_contests_the_unattended_restore_of_a_copy() {
     let mut site = production().await;
     site.cluster.kill_all().unwrap();

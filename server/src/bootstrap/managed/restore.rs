@@ -102,9 +102,10 @@ fn check_other_side(
     };
     // Revisions alone do not decide: a drill and a deposed primary can have the highest.
     Err(format!(
-        "{url} ends at revision {end}, but {reason}. Look at the other cluster, and choose by the \
-         table in docs/standby.md#when-a-restore-waits. Only if that says to restore this archive, \
-         allow it by {consent}"
+        "{url} ends at revision {end}, but {reason}. That end is in timeline {}. Look at the other \
+         cluster, and choose by the table in docs/standby.md#when-a-restore-waits. Only if that \
+         says to restore this archive, allow it by {consent}",
+        history.newest.id()
     ))
 }
 
