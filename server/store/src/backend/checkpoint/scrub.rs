@@ -6,6 +6,9 @@
 //! and no view has to be pinned. Reads bypass the block cache, and the caches
 //! below it where possible (`Engine::drop_caches`, `OpenEngine::open_uncached`).
 //!
+//! A start reads no block, so the scrub reads the newest one at once. An older copy of the block
+//! file lacks that one, and a pass would reach it last.
+//!
 //! The first damage is recorded in the cold store, as by a failed read, and ends
 //! the scrub until a repair or a defragmentation has removed it. Only `CURRENT`,
 //! whose content is known, is repaired here. A read that the system refused may
@@ -49,6 +52,8 @@ pub(super) struct Scrub {
     pass: Option<Pass>,
     /// The next pass is to follow this one without a pause.
     is_hastened: bool,
+    /// The next step reads only the newest block.
+    is_starting: bool,
 }
 
 #[derive(Debug)]
@@ -82,11 +87,11 @@ impl Pass {
 }
 
 impl Scrub {
-    /// Schedules the first pass soon: a member may be restarted more often than the interval.
     pub(super) fn new(config: &Config) -> Self {
         let is_enabled = !config.scrub_interval.is_zero() && config.scrub_bytes_per_second > 0;
         Self {
-            due: is_enabled.then(|| Instant::now() + config.scrub_interval.min(FIRST_PAUSE)),
+            due: is_enabled.then(Instant::now),
+            is_starting: true,
             ..Self::default()
         }
     }
@@ -131,6 +136,12 @@ impl Checkpointer {
             self.scrub.rest(interval.min(FIRST_PAUSE));
             return Ok(());
         };
+        if self.scrub.is_starting {
+            // The first pass comes soon: a member may be restarted more often than the interval.
+            self.scrub.rest(interval.min(FIRST_PAUSE));
+            self.check_newest_block(&cold);
+            return Ok(());
+        }
         let mut pass = match self.scrub.pass.take() {
             Some(pass) => pass,
             None => self.begin_pass(&cold)?,
@@ -171,6 +182,22 @@ impl Checkpointer {
             }
         }
         Ok(())
+    }
+
+    fn check_newest_block(&self, cold: &ColdStore) {
+        let view = self.shared.view.load();
+        let blocks = view.directory.blocks_from(Revision::ZERO);
+        let newest = blocks.max_by_key(|it| it.id).copied();
+        drop(view);
+        // Without a block file, the engine's commit covers the blocks.
+        if let Some(entry) = newest.filter(|_| cold.file().is_some())
+            && let Err(error) = cold.block_uncached(&entry)
+            && !may_be_postponed(&error)
+        {
+            let path = cold.path().display();
+            tracing::error!(%path, error = error_chain(&error), "scrub found damaged data");
+            cold.unreadable(error);
+        }
     }
 
     pub(super) fn begin_pass(&self, cold: &ColdStore) -> Result<Pass, Error> {

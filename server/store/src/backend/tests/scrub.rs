@@ -362,3 +362,24 @@ fn the_scrub_ends_a_report_that_is_only_inherited() {
     cold().inherit_damage(&old);
     until("the end of the report", || backend.damage().is_none());
 }
+
+#[test]
+fn an_older_block_file_of_the_same_length_is_found_without_a_pass() {
+    let place = Place::new(EngineKind::Redb);
+    let mut config = scrubbing(&place);
+    config.scrub_interval = Duration::from_secs(3600);
+    let path = place.directory.path().join("state-1/blocks");
+    let [older, newer] = [1, 2].map(|index| {
+        let backend = place.try_open(config.clone()).unwrap();
+        commit(&backend, index);
+        wait(backend.checkpoint()).unwrap();
+        backend.close().unwrap();
+        fs::read(&path).unwrap()
+    });
+    fs::write(&path, &older).unwrap();
+    let file = File::options().write(true).open(&path).unwrap();
+    file.set_len(newer.len() as u64).unwrap();
+    let backend = place.try_open(config).unwrap();
+    until("the damage to be found", || backend.damage().is_some());
+    assert_eq!(backend.scrub_counters().bytes.load(Ordering::Relaxed), 0);
+}
