@@ -17,7 +17,7 @@ use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::mvccpb::event::EventType;
 
 use super::{Mutex, MutexGuard};
-use crate::{Client, Compare, Error, Get, Put, Txn, Watch, Watcher};
+use crate::{Client, Compare, Error, Get, Watch, Watcher};
 
 /// An election in the cluster. Candidates campaign in it; anyone may observe it.
 #[derive(Clone, Debug)]
@@ -30,7 +30,6 @@ pub struct Election {
 /// ends nothing, because that takes a call.
 #[derive(Debug)]
 pub struct Leadership {
-    client: Client,
     guard: MutexGuard,
     lease: i64,
 }
@@ -76,7 +75,6 @@ impl Election {
     pub async fn campaign(&self, lease: i64, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         let mutex = Mutex::new(&self.client, &self.name, lease);
         Ok(Leadership {
-            client: self.client.clone(),
             guard: mutex.lock_with(Some(value.into())).await?,
             lease,
         })
@@ -142,13 +140,7 @@ impl Leadership {
     /// # Errors
     /// [`Error::NotElected`] if the leadership has ended; otherwise as for [`Client::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let put = Put::new(self.key().clone(), value).lease(self.lease);
-        let guarded = Txn::new().when(self.is_held()).when(self.is_first());
-        let reply = self.client.txn(guarded.then(put));
-        match reply.await?.succeeded {
-            true => Ok(()),
-            false => Err(Error::NotElected),
-        }
+        self.guard.proclaim(value.into(), self.lease).await
     }
 
     /// Lets the next candidate lead. Succeeds too if the leadership has already ended.

@@ -15,7 +15,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use super::mutex::RETRY_PAUSE;
 use super::{Mutex, MutexGuard, Session};
-use crate::{Client, Compare, Delete, Error, Event, EventType, Put, ServerErrorKind, Txn, Watch};
+use crate::{Client, Compare, Delete, Error, Event, EventType, ServerErrorKind, Txn, Watch};
 
 /// About as long as TCP retransmits. A write that was lost must not cost a watcher for ever.
 const PURSUIT_MAX: Duration = Duration::from_secs(15 * 60);
@@ -112,13 +112,8 @@ impl Lock {
     /// # Errors
     /// [`Error::NotElected`] if the lock is lost; otherwise as for [`Client::put`].
     pub async fn proclaim(&self, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        let put = Put::from((self.key(), value)).lease(self.claim.session.lease());
-        let guarded = Txn::new().when(self.is_held()).when(self.is_first());
-        let reply = self.client().txn(guarded.then(put));
-        match reply.await?.succeeded {
-            true => Ok(()),
-            false => Err(Error::NotElected),
-        }
+        let value = Bytes::copy_from_slice(value.as_ref());
+        self.guard.proclaim(value, self.claim.session.lease()).await
     }
 
     /// Releases the lock and waits for that. Succeeds too if it was lost.
@@ -158,10 +153,6 @@ impl Lock {
             Ok(guard) if session.is_alive() => Ok(guard.map(|guard| Self { guard, claim })),
             _ => Err(expired),
         }
-    }
-
-    fn client(&self) -> &Client {
-        &self.claim.session.0.client
     }
 }
 

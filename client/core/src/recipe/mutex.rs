@@ -239,6 +239,17 @@ impl MutexGuard {
         }
     }
 
+    /// Replaces the key's value, unless the lock is lost.
+    pub(super) async fn proclaim(&self, value: Bytes, lease: i64) -> Result<(), Error> {
+        let put = Put::new(self.key.clone(), value).lease(lease);
+        let guarded = Txn::new().when(self.is_held()).when(self.is_first());
+        let reply = self.client.txn(guarded.then(put));
+        match reply.await?.succeeded {
+            true => Ok(()),
+            false => Err(Error::NotElected),
+        }
+    }
+
     async fn watch_key(&self) -> Result<(), Error> {
         let read = self.client.before_read();
         let reply = self.client.get(self.key()).await?;
