@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::error::{Error, Result, TWO_CLUSTERS};
 use crate::notes::Note;
-use crate::source::{Connection, Link, Source, Spool, census::Lull, has_same_auth};
+use crate::source::{Connection, Link, Source, Spool, has_same_auth, lull::Lull};
 
 /// The interval of the leader's polls.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
@@ -52,8 +52,8 @@ pub(crate) struct Local {
     pub(crate) audit_due: parking_lot::Mutex<Option<Instant>>,
     /// When the leader has last timed an upload to etcd, and the seconds that a byte took.
     pub(crate) upload_pace: parking_lot::Mutex<Option<(Instant, f64)>>,
-    /// By endpoint of etcd, as of the last preflight check on this member.
-    pub(crate) lulls: parking_lot::Mutex<BTreeMap<String, Lull>>,
+    /// By member of etcd, as of the last preflight check on this member.
+    pub(crate) lulls: parking_lot::Mutex<BTreeMap<u64, Lull>>,
     /// A comparison that waits for the state which the next complete round leaves in etcd.
     pub(crate) replayed: parking_lot::Mutex<Option<oneshot::Sender<ReadTransaction>>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.

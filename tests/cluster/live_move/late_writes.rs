@@ -150,7 +150,7 @@ async fn an_abort_after_a_failed_cutover_names_a_member_that_it_cannot_ask() {
     let urls = [etcd.url(0), etcd.url(1)];
     let follower = moving::start_follower(Options::new(1).flags(CALM), &urls);
     let quoin = follower.await.unwrap();
-    arm(&quoin, 0, "move-before-drain", "sleep(3000)").await;
+    arm(&quoin, 0, "move-before-drain", "pause").await;
     ctl(&quoin, "move cut --yes --force --max-pause=1s").unwrap_err();
     let id = etcd.member_id(2, 2).await.unwrap();
     let doubt = format!("member {id:x} is missing from --follow; if it hangs");
@@ -160,7 +160,7 @@ async fn an_abort_after_a_failed_cutover_names_a_member_that_it_cannot_ask() {
 #[tokio::test]
 async fn an_abort_confirms_no_lifted_fence_beside_a_member_that_may_still_raise_it() {
     let (mut etcd, quoin) = pair(as_etcd(Options::new(3)), 1).await;
-    arm(&quoin, 0, "move-before-drain", "sleep(3000)").await;
+    arm(&quoin, 0, "move-before-drain", "pause").await;
     let failed = ctl(&quoin, "move cut --yes --force --max-pause=1s").unwrap_err();
     assert!(failed.contains("has no fence of its own"), "{failed}");
 

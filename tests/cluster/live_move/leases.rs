@@ -175,7 +175,6 @@ async fn clients_of_two_members_hand_ids_over() {
 async fn a_client_that_renews_at_etcd_now_and_then_stops_the_cut_until_it_has_moved() {
     let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
     let renewal = format!("lease keep-alive {} --once", grant(&etcd, 15));
-    ctl(&etcd, &renewal).unwrap();
     let looks_count = || quoin.logs()[0].1.matches("looking for renewals").count();
     let cut_beside = |renewed: &Cluster| {
         let before = looks_count();
@@ -191,7 +190,10 @@ async fn a_client_that_renews_at_etcd_now_and_then_stops_the_cut_until_it_has_mo
         })
     };
     let refusal = cut_beside(&etcd).unwrap_err();
-    assert!(refusal.contains("renews its lease at"), "{refusal}");
+    assert!(refusal.contains("may keep a lease there"), "{refusal}");
     let report = cut_beside(&quoin).unwrap();
-    assert!(report.contains("no other client has renewed"), "{report}");
+    assert!(
+        report.contains("no other client has granted or renewed"),
+        "{report}"
+    );
 }

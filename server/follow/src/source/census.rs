@@ -1,15 +1,12 @@
 //! Finds etcd's other clients in its metrics. Source: etcd 3.4 to 3.7.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use super::{link::Link, wire::CLIENT_VERSION};
 use crate::error::{Error, Result};
 
 /// The figures of one member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
     /// Open now, the follower's included.
     pub(crate) watch_streams: i64,
@@ -18,11 +15,15 @@ pub(crate) struct Census {
     /// Calls of other clients since the member's start.
     pub(crate) foreign_calls: i64,
     /// Those of them that were streams.
-    foreign_streams: i64,
+    pub(super) foreign_streams: i64,
     /// Keepalive streams since then, the follower's included.
-    begun_renewals: i64,
+    pub(super) begun_renewals: i64,
+    /// Grants of leases since then, the follower's included.
+    pub(super) begun_grants: i64,
     /// Writes that met a fence since then.
     pub(crate) fenced_writes: i64,
+    /// That start, in seconds since 1970; 0 if the member does not tell.
+    pub(super) started_at: i64,
 }
 
 impl Census {
@@ -54,41 +55,10 @@ impl Census {
             foreign_calls: foreign("")?,
             foreign_streams: foreign("type=\"stream\"")?,
             begun_renewals,
+            begun_grants: with("grpc_server_started_total", "\"LeaseGrant\""),
             fenced_writes: with("grpc_server_handled_total", "\"DataLoss\""),
+            started_at: sum(text, "process_start_time_seconds", |_| true).unwrap_or(0),
         })
-    }
-}
-
-/// A time in which no other client has opened a keepalive stream at one member.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Lull {
-    first: Census,
-    /// `None` if it has lasted since the member's start.
-    since: Option<Instant>,
-}
-
-impl Lull {
-    pub(crate) fn new(first: Census, now: Instant) -> Self {
-        let is_unbroken = first.foreign_streams == 0 || first.begun_renewals == 0;
-        let since = (!is_unbroken).then_some(now);
-        Self { first, since }
-    }
-
-    /// Begins anew if a client may have renewed. Returns whether the counters show that one has.
-    pub(crate) fn note(&mut self, census: Census, now: Instant) -> bool {
-        // No counter has both the method and the client, and a renewal raises both of these.
-        let streams = census.foreign_streams - self.first.foreign_streams;
-        let count = streams.min(census.begun_renewals - self.first.begun_renewals);
-        // A count below 0 is of a member that has restarted, and forgotten its last calls.
-        if count != 0 {
-            (self.first, self.since) = (census, Some(now));
-        }
-        count > 0
-    }
-
-    /// `None` if it has no known beginning.
-    pub(crate) fn length(&self) -> Option<Duration> {
-        self.since.map(|it| it.elapsed())
     }
 }
 
@@ -138,6 +108,8 @@ etcd_server_client_requests_total{client_api_version="3.5 x",type="unary"} 1.5e+
 etcd_server_client_requests_total{client_api_version="quoin-follow",type="unary"} 70
 etcd_server_client_requests_total{client_api_version="quoin-follow",type="stream"} 5
 etcd_server_client_requests_total{client_api_version="unknown",type="stream"} 2
+process_start_time_seconds 1.79942900681e+09
+grpc_server_started_total{grpc_method="LeaseGrant"} 8
 grpc_server_started_total{grpc_method="LeaseKeepAlive"} 7
 grpc_server_handled_total{grpc_code="OK",grpc_method="LeaseKeepAlive"} 4
 grpc_server_handled_total{grpc_code="DataLoss",grpc_method="Put"} 5"#;
@@ -147,36 +119,11 @@ grpc_server_handled_total{grpc_code="DataLoss",grpc_method="Put"} 5"#;
             foreign_calls: 1_500_002,
             foreign_streams: 2,
             begun_renewals: 7,
+            begun_grants: 8,
+            started_at: 1_799_429_006,
             fenced_writes: 5,
         };
         assert_eq!(Census::parse(text), Some(expected));
         assert_eq!(Census::parse("404 page not found"), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_another_clients_renewal_or_a_restart_ends_a_lull() {
-        let census = |(foreign_streams, begun_renewals)| Census {
-            watch_streams: 0,
-            renewal_streams: 0,
-            foreign_calls: foreign_streams,
-            foreign_streams,
-            begun_renewals,
-            fenced_writes: 0,
-        };
-        for (first, next, has_renewed, seconds) in [
-            ((0, 5), (0, 9), false, None),
-            ((5, 0), (9, 0), false, None),
-            ((0, 5), (1, 6), true, Some(0)),
-            ((5, 5), (5, 9), false, Some(7)),
-            ((5, 5), (9, 5), false, Some(7)),
-            ((5, 5), (6, 6), true, Some(0)),
-            ((5, 5), (0, 0), false, Some(0)),
-        ] {
-            let mut lull = Lull::new(census(first), Instant::now());
-            tokio::time::advance(Duration::from_secs(7)).await;
-            let found = lull.note(census(next), Instant::now());
-            let found = (found, lull.length().map(|it| it.as_secs()));
-            assert_eq!(found, (has_renewed, seconds), "{first:?} {next:?}");
-        }
     }
 }

@@ -9,7 +9,7 @@ use quoin_state::alarm::describe;
 use tokio::time::sleep;
 
 use super::verb::Verb;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::source::fence::{self, Fence};
 use crate::source::{
     Connection, Link,
@@ -114,20 +114,10 @@ impl Verb {
     ) -> Result<()> {
         let local = self.local.clone();
         let (link, _activity) = (local.link()?, local.begin("looking for clients of etcd"));
-        let dialled: Vec<_> = link.connect_all().await;
-        let positions: BTreeMap<_, _> = dialled
-            .into_iter()
-            .map(|it| (it.member_id, it.position))
-            .collect();
-        let (members, before) = (etcd.voters().await?, self.response.findings.len());
-        let looks = members.iter().map(|member| {
-            clients(
-                link,
-                positions.get(&member.id).copied(),
-                watched == Some(member.id),
-            )
-        });
-        for (found, member) in join_all(looks).await.into_iter().zip(&members) {
+        let members = self.locate_voters(etcd).await?;
+        let before = self.response.findings.len();
+        let looks = (members.iter()).map(|(it, at)| clients(link, *at, watched == Some(it.id)));
+        for (found, (member, _)) in join_all(looks).await.into_iter().zip(&members) {
             let name = name_of(member);
             match found {
                 Ok(Some(signs)) if signs.is_empty() => {}
@@ -138,14 +128,8 @@ impl Verb {
                          addresses"
                     ),
                 ),
-                Ok(None) => self.note(
-                    Kind::Obstacle,
-                    format!("{name} is down or missing from --follow, so its clients are unknown"),
-                ),
-                Err(error) => self.note(
-                    Kind::Obstacle,
-                    format!("the clients of {name} are unknown: {error}"),
-                ),
+                Ok(None) => self.note_unlisted(&name),
+                Err(error) => self.note_unread(&name, &error),
             }
         }
         if self.response.findings.len() == before {
@@ -159,6 +143,30 @@ impl Verb {
             );
         }
         Ok(())
+    }
+
+    /// etcd's voters, each with its position in `--follow` if it answers there.
+    pub(super) async fn locate_voters(
+        &self,
+        etcd: &Connection,
+    ) -> Result<Vec<(Member, Option<usize>)>> {
+        let dialled = self.local.link()?.connect_all().await;
+        let positions = BTreeMap::from_iter(dialled.iter().map(|it| (it.member_id, it.position)));
+        let locate = |member: Member| {
+            let position = positions.get(&member.id).copied();
+            (member, position)
+        };
+        Ok(etcd.voters().await?.into_iter().map(locate).collect())
+    }
+
+    pub(super) fn note_unlisted(&mut self, name: &str) {
+        let text = format!("{name} is down or missing from --follow, so its clients are unknown");
+        self.note(Kind::Obstacle, text);
+    }
+
+    pub(super) fn note_unread(&mut self, name: &str, error: &Error) {
+        let text = format!("the clients of {name} are unknown: {error}");
+        self.note(Kind::Obstacle, text);
     }
 }
 

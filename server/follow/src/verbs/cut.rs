@@ -106,7 +106,7 @@ impl Verb {
         // These can take so long that the findings above are outdated. The second ends the session.
         let began = Instant::now();
         if source.is_etcd() {
-            self.check_stragglers().await?;
+            self.check_stragglers(source).await?;
         }
         self.check_hashes().await?;
         let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();

@@ -1,4 +1,4 @@
-//! Looks for clients that renew their leases at etcd with a new stream each time.
+//! Looks for clients that keep a lease at etcd without an open stream.
 //!
 //! The fence does not stop renewals, so such a client would believe that it holds a lock which this
 //! cluster passes on. It may show only once in a TTL, which the short look for clients misses.
@@ -8,18 +8,18 @@ use std::{collections::BTreeMap, time::Duration};
 use quoin_proto::quoinapipb::finding::Kind;
 use tokio::time::{Instant, sleep};
 
-use super::verb::Verb;
+use super::{checks::name_of, verb::Verb};
 use crate::error::Result;
 use crate::member::TICK;
-use crate::source::census::{Census, Lull};
+use crate::source::{Connection, census::Census, lull::Lull};
 
 /// The TTL of a session of etcd's Go client. Leases of an hour are common, and nobody renews those.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 impl Verb {
-    /// Waits until no other client has begun to renew for the longest TTL. An earlier look of this
-    /// member counts, because etcd's counters cover the time in between.
-    pub(super) async fn check_stragglers(&mut self) -> Result<()> {
+    /// Waits until no other client has granted or renewed a lease for the longest TTL. The time
+    /// since an earlier look of this member counts.
+    pub(super) async fn check_stragglers(&mut self, etcd: &Connection) -> Result<()> {
         let local = self.local.clone();
         let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
         let ttl = Duration::from_secs(ttl.unsigned_abs());
@@ -27,30 +27,39 @@ impl Verb {
             return Ok(());
         }
         let (link, activity) = (local.link()?, local.begin("looking for renewals at etcd"));
-        // Only a renewal during this look refuses the cut. An earlier client may have been moved.
+        let members = self.locate_voters(etcd).await?;
+        // Only a call during this look refuses the cut. An earlier client may have been moved.
         let mut present = BTreeMap::new();
         loop {
-            let all = Census::take_all(link).await;
-            for (endpoint, census) in link.source.endpoints.iter().zip(all) {
-                let Some(census) = census else { continue };
-                let (now, mut lulls) = (Instant::now(), local.lulls.lock());
-                let new = Lull::new(census, now);
-                lulls
-                    .entry(endpoint.clone())
-                    .or_insert(new)
-                    .note(census, now);
-                if present.entry(endpoint).or_insert(new).note(census, now) {
+            let mut quiet = Duration::MAX;
+            for (member, position) in &members {
+                let (name, asked) = (name_of(member), Instant::now());
+                let Some(position) = *position else {
+                    self.note_unlisted(&name);
+                    return Ok(());
+                };
+                let census = match Census::take(link, position).await {
+                    Ok(census) => census,
+                    Err(error) => {
+                        self.note_unread(&name, &error);
+                        return Ok(());
+                    }
+                };
+                let extend = |lulls: &mut BTreeMap<u64, Lull>| {
+                    let lull = lulls.entry(member.id).or_insert(Lull::new(census));
+                    lull.extend(census, asked)
+                };
+                quiet = quiet.min(extend(&mut local.lulls.lock()).unwrap_or_default());
+                if extend(&mut present).is_none() {
                     let text = format!(
-                        "etcd still has clients: one renews its lease at {endpoint}, and would not \
-                         learn that it has expired here; point it at this cluster"
+                        "{name} still has clients: one may keep a lease there, and would not learn \
+                         that it has expired here; point it at this cluster, or repeat the command \
+                         if that was your own etcdctl"
                     );
                     self.note(Kind::Obstacle, text);
                     return Ok(());
                 }
             }
-            let Some(quiet) = local.lulls.lock().values().filter_map(Lull::length).min() else {
-                return Ok(());
-            };
             let rest = ttl.min(WAIT_MAX).saturating_sub(quiet);
             if rest.is_zero() {
                 self.note_lull(quiet, ttl);
@@ -64,7 +73,7 @@ impl Verb {
 
     fn note_lull(&mut self, quiet: Duration, ttl: Duration) {
         let (quiet, ttl) = (quiet.as_secs(), ttl.as_secs());
-        let text = format!("no other client has renewed a lease at etcd for {quiet}s");
+        let text = format!("no other client has granted or renewed a lease at etcd for {quiet}s");
         if quiet >= ttl {
             return self.note(Kind::Ok, text);
         }

@@ -39,8 +39,7 @@ impl Verb {
                 return Err(Error::MissedCut);
             }
         }
-        // Each seed takes at most two epochs, so any further one is that of a cut.
-        let has_tried_cut = mark.epoch > 2 * mark.breaks_count;
+        let has_tried_cut = mark.has_tried_cut();
         let doubt = match mark.is_of_etcd() {
             true => self.late_fence_doubt().await,
             false => None,

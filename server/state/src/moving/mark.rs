@@ -95,6 +95,11 @@ impl MoveMark {
         self.follows() || matches!(self.phase(), MovePhase::Fenced | MovePhase::Deposed)
     }
 
+    /// Whether a cut has ever begun. Each seed takes at most two epochs, and a cut any other.
+    pub fn has_tried_cut(&self) -> bool {
+        self.epoch > 2 * self.breaks_count
+    }
+
     /// Whether the source is or was an etcd.
     pub fn is_of_etcd(&self) -> bool {
         self.source.kind() == SourceKind::Etcd
