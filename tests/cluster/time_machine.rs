@@ -406,20 +406,21 @@ async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
             cluster.url(0)
         )))
     };
-    let claim = || {
+    let claim = |value| {
         let granted = ctl("lease grant 600");
         let lease = granted.split(' ').nth(1).unwrap().trim_start_matches('0');
         let line = format!(
             "--endpoints={} put --lease={lease} app/lock/{lease}",
             cluster.url(0)
         );
-        succeed(command(&line).arg(""));
+        succeed(command(&line).arg(value));
         format!("app/lock/{lease}")
     };
-    let first = claim();
+    let (first, candidate) = (claim(""), claim("host"));
     let good = put(&cluster, 0, "app/config", "good").await;
     ctl(&format!("del {first}"));
-    let second = claim();
+    ctl(&format!("del {candidate}"));
+    let second = claim("");
     ctl("put app/config bad");
     for (flags, holder) in [("--yes", &second), ("--yes --exact", &first)] {
         ctl(&format!("revert app/ --prefix --to={good} {flags}"));
@@ -427,6 +428,9 @@ async fn a_revert_of_a_prefix_leaves_locks_to_their_holders() {
             ctl("get app/ --prefix").trim(),
             format!("app/config\ngood\n{holder}")
         );
+        if holder == &second {
+            ctl(&candidate.replace("app/lock/", "lease revoke "));
+        }
     }
     ctl(&first.replace("app/lock/", "lease revoke "));
     ctl(&format!(

@@ -75,9 +75,8 @@ pub struct Difference<'a> {
 impl Difference<'_> {
     /// Whether the key, which has or had the live `lease`, is a claim to a lock or an election.
     ///
-    /// A claim is named after its lease. Deleting it would admit a second holder, and restoring it
-    /// would block the others. A deleted one with a value may as well be a service's registration,
-    /// which a revert is to bring back.
+    /// A claim is named after its lease. Deleting it would admit a second holder. Restoring one
+    /// would block the others, and two that are restored in one revision would both come first.
     pub fn is_claim(&self, lease: i64) -> bool {
         let sign = if lease < 0 { "-" } else { "" };
         let name = format!("/{sign}{:x}", lease.unsigned_abs());
@@ -86,12 +85,7 @@ impl Difference<'_> {
         let stem = &self.key[..self.key.len() - digits.count()];
         let is_numbered = stem != self.key && stem.ends_with(format!("{name}-").as_bytes());
         let is_named = is_numbered || self.key.ends_with(name.as_bytes());
-        lease != 0
-            && match (self.past, self.present) {
-                (None, Some(_)) | (Some([]), None) => is_named,
-                (Some(_), None) => is_numbered,
-                _ => false,
-            }
+        lease != 0 && is_named && self.past.is_some() != self.present.is_some()
     }
 
     /// The uid of an object that was deleted and made again, and that gets its old uid back. The
@@ -245,7 +239,7 @@ mod tests {
         for (key, past, present, expected) in [
             ("job/a1", None, empty, true),
             ("job/a1", empty, None, true),
-            ("job/a1", value, None, false),
+            ("job/a1", value, None, true),
             ("job/a1-0", None, empty, true),
             ("job/a1-17", empty, None, true),
             ("job/a1-17", value, None, true),

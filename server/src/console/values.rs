@@ -193,12 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn a_revert_leaves_claims_and_restores_registrations() {
+    fn a_revert_leaves_the_keys_that_are_named_after_their_leases() {
         for (side, key, lease, value, is_left) in [
             ("after", "lock/4d", "77", "", true),
             ("after", "election/-4d", "-77", "eA==", true),
             ("before", "lock/4d", "77", "", true),
-            ("before", "service/4d", "77", "eA==", false),
+            ("before", "election/4d", "77", "eA==", true),
+            ("before", "service/host", "77", "eA==", false),
             ("after", "lock/4d", "78", "", false),
             ("after", "item/0", "0", "", false),
         ] {
