@@ -1,5 +1,7 @@
 //! Watchers and caches of the client crate, when their cluster goes back in time.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,11 +10,12 @@ use quoin_client::recipe::{Mutex, MutexGuard, PrefixCache, Session};
 use quoin_client::{Client, Config, Credentials, Error, Get, Put, Txn};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving::start_follower, wait};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client_recipes::soon;
 use crate::client_tls::{command, finish, succeed};
 use crate::managed::start;
-use crate::support::{get, put};
+use crate::support::{get, put, revision};
 use crate::wrong_data::{copy, replace};
 
 /// The test's runtime has one thread, so the client sees nothing while quoinctl runs.
@@ -331,6 +334,36 @@ async fn a_holder_loses_its_lock_when_the_key_of_the_holder_before_comes_back() 
     start(&mut cluster, &[0]).await;
     soon(guard.lost()).await;
     assert!(!passes(&guard).await && passes(&former).await);
+}
+
+#[tokio::test]
+async fn a_command_that_ends_after_the_holder_before_has_come_back_is_no_success() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let held = put(&cluster, 0, "job/former", "").await;
+    let line = format!("--endpoints={} lock --ttl=600 job -- sh -c", cluster.url(0));
+    let mut holder = command(&line);
+    let holder = holder.arg("echo began; read line").stdin(Stdio::piped());
+    let mut holder = holder.spawn().unwrap();
+    let queued = wait::until("the waiter", wait::DEADLINE, async || {
+        (revision(&cluster, 0).await > held).then_some(()).ok_or("")
+    });
+    queued.await.unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    cluster.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    start(&mut cluster, &[0]).await;
+    run(&cluster, "del job/former");
+    let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "began");
+
+    kill_process(Pid::from_child(&holder), Signal::STOP).unwrap();
+    holder.stdin.take().unwrap().write_all(b"\n").unwrap();
+    cluster.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    start(&mut cluster, &[0]).await;
+    kill_process(Pid::from_child(&holder), Signal::CONT).unwrap();
+    let errors = String::from_utf8(holder.wait_with_output().unwrap().stderr).unwrap();
+    assert!(errors.contains("the lock was lost"), "{errors}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
-use quoin_client::{Client, Get, LeaseKeeper};
+use quoin_client::{Client, Get, LeaseKeeper, Txn};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::{self, Patience};
@@ -155,7 +155,7 @@ async fn execute(
     let is_kept = ended.is_some()
         && keeper.is_alive()
         && tokio::select! {
-            is_deleted = is_deleted(client, guard) => !is_deleted,
+            is_lost = is_lost(client, guard) => !is_lost,
             () = stop.asked() => return Err(canceled()),
         };
     let Some(status) = ended.filter(|_| is_kept) else {
@@ -190,10 +190,8 @@ async fn explain_signal(mut signals: Stop, command_id: u32) -> Infallible {
 }
 
 /// Without an answer, the living lease must do as proof of the lock.
-async fn is_deleted(client: &Client, guard: &MutexGuard) -> bool {
-    let reply = client
-        .with_timeout(RELEASE_TIME_MAX / 2)
-        .get(guard.key())
-        .await;
-    reply.is_ok_and(|it| it.kvs.is_empty())
+async fn is_lost(client: &Client, guard: &MutexGuard) -> bool {
+    let check = Txn::new().when(guard.is_held()).when(guard.is_first());
+    let reply = client.with_timeout(RELEASE_TIME_MAX / 2).txn(check).await;
+    reply.is_ok_and(|it| !it.succeeded)
 }
