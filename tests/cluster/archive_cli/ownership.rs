@@ -121,16 +121,26 @@ async fn a_drill_while_production_is_down_makes_the_restore_wait_for_an_operator
 
 #[tokio::test]
 async fn a_drill_is_not_restored_unattended_after_the_record_of_the_owner_is_lost() {
-    let mut site = production().await;
-    site.cluster.kill_all().unwrap();
-    drill(&site).await;
-    let ids = site.wait_roles(&["owner", "successor"]).await;
-    fs::remove_file(site.path("archive/owner.json")).unwrap();
-    site.lose_disk();
-    site.wait_logged(&format!("in timeline {}", ids[1])).await;
-    let line = format!("archive take-over archive --timeline={}", ids[0]);
-    site.run(&line, 0);
-    assert_eq!(site.served().await, "production");
+    for has_source in [true, false] {
+        let mut site = production().await;
+        site.cluster.kill_all().unwrap();
+        drill(&site).await;
+        let ids = site.wait_roles(&["owner", "successor"]).await;
+        fs::remove_file(site.path("archive/owner.json")).unwrap();
+        let reason = if has_source {
+            site.says("archive extract archive a.db", 0, "If it is a drill's");
+            "has not taken the archive over".to_owned()
+        } else {
+            // Only the record of production's hosts is left to tell.
+            fs::remove_file(site.path(&format!("archive/{}/source.json", ids[1]))).unwrap();
+            format!("in timeline {}", ids[1])
+        };
+        site.lose_disk();
+        site.wait_logged(&reason).await;
+        let line = format!("archive take-over archive --timeline={}", ids[0]);
+        site.run(&line, 0);
+        assert_eq!(site.served().await, "production");
+    }
 }
 
 #[tokio::test]

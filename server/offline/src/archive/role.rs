@@ -90,7 +90,7 @@ fn add_ancestors(line: &mut Vec<String>, catalogs: &[Catalog]) {
 /// The owner of an archive that records none: the timeline that continues all others.
 pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
-    let current = catalogs.iter().filter(|it| !is_outlived(it));
+    let current = (catalogs.iter()).filter(|it| !is_outlived(it) && !is_guest(it, catalogs));
     let mut line = Vec::from_iter(line_of(current).iter().map(|it| it.id().to_owned()));
     // An owner has outlived its ancestors too.
     add_ancestors(&mut line, catalogs);
@@ -99,6 +99,15 @@ pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
         is_presumed: true,
         ..Owner::default()
     }
+}
+
+/// Whether the timeline, or one that it continues, was restored without taking the archive over.
+/// An owner records the ends of all others before its claim, so it has seen its parent.
+fn is_guest(catalog: &Catalog, all: &[Catalog]) -> bool {
+    let line = ancestors(catalog, all);
+    let pairs = line.iter().zip(&line[1..]);
+    let mut unclaimed = pairs.take_while(|(child, parent)| !child.has_seen(parent.id()));
+    unclaimed.any(|(child, _)| child.has_source())
 }
 
 /// `catalogs` by their revisions, if the last one continues all others; otherwise none.

@@ -108,7 +108,8 @@ fn verified_text(printer: Printer, catalog: &Catalog, found: &Verified) -> Strin
 }
 
 fn document_complaints(source: &Source, catalogs: &[Catalog]) -> Result<Vec<String>, Failure> {
-    let included = catalogs.iter().filter(|it| source.includes(it));
+    // The owner's records make a timeline a copy, whatever its own say.
+    let included = (catalogs.iter()).filter(|it| source.includes(it) && it.role != Role::Copy);
     let names = damaged_documents(&*source.storage()?, included.map(|it| &it.timeline));
     let complaint = |name: &String| {
         let name = output::plain(name.as_bytes());
