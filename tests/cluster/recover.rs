@@ -403,3 +403,17 @@ async fn directories_that_do_not_belong_together_are_refused() {
     let text = refusal(&["recover", "--plan", "/nowhere"]);
     assert!(text.contains("/nowhere holds no data"), "{text}");
 }
+
+#[tokio::test]
+async fn no_consent_is_asked_for_if_no_state_can_be_used() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    put(&cluster, 0, "key", "value").await;
+    cluster.terminate(0).await.unwrap();
+    let data = &cluster.member(0).unwrap().data;
+    for path in files_under(&data.join("member/backend")) {
+        fs::write(path, "damaged").unwrap();
+    }
+    let target = format!("--data-dir={}", data.with_extension("new").display());
+    let text = refusal(&["recover", "--apply", &target, data.to_str().unwrap()]);
+    assert!(text.contains("no directory can be used"), "{text}");
+}

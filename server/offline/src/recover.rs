@@ -133,8 +133,10 @@ impl Plan {
         if let Some(text) = &self.dispute {
             return Err(OfflineError::Sources(text.clone()));
         }
+        // Without a usable state, the operator's consent would not help.
         if let verdict @ Verdict::Unproven { .. } = self.verdict()
             && !accept_missing_writes
+            && self.chosen().is_some()
         {
             let argument = format!("{} ({})", verdict.summary(), verdict.argument());
             return Err(OfflineError::Unproven { argument });
