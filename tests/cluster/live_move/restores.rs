@@ -3,7 +3,7 @@
 use std::fs;
 
 use futures_util::future::join_all;
-use quoin_proto::etcdserverpb::LeaseGrantRequest;
+use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
@@ -29,9 +29,14 @@ async fn forked(lost: &[&str], later: &[&str]) -> (Cluster, Cluster) {
         ctl(&etcd, line).unwrap();
     }
     // These take its Raft index beyond the one that it had.
-    for id in 1..100 {
+    let mut leases = etcd.lease(0).unwrap();
+    for id in 1..50 {
         let request = LeaseGrantRequest { id, ttl: 900 };
-        etcd.lease(0).unwrap().lease_grant(request).await.unwrap();
+        leases.lease_grant(request).await.unwrap();
+        leases
+            .lease_revoke(LeaseRevokeRequest { id })
+            .await
+            .unwrap();
     }
     quoin.start_all().unwrap();
     (etcd, quoin)

@@ -264,6 +264,15 @@ mod tests {
         };
         cluster.kv(2).unwrap().put(put).await.unwrap();
         cluster.terminate(2).await.unwrap();
+        // A start reads the newest block, so the value must be in an older one.
+        cluster.start_member(2).unwrap();
+        cluster.wait_ready().await.unwrap();
+        let later = PutRequest {
+            key: "later".into(),
+            ..PutRequest::default()
+        };
+        cluster.kv(2).unwrap().put(later).await.unwrap();
+        cluster.terminate(2).await.unwrap();
         for path in files_under(&cluster.member(2).unwrap().data.join("member/backend")) {
             let mut bytes = fs::read(&path).unwrap();
             let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(VALUE));
