@@ -313,7 +313,8 @@ impl Timeline {
         Ok(objects.iter().map(|it| it.to).fold(known, Position::max))
     }
 
-    fn epoch_document(&self, epoch: EpochId) -> String {
+    /// The name of the object behind [`Self::lineage_of`].
+    pub fn epoch_document(&self, epoch: EpochId) -> String {
         self.document(&format!("epochs/{}", epoch_text(epoch)))
     }
 

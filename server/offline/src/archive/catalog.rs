@@ -66,6 +66,8 @@ pub struct Catalog {
     pub(super) lineage: Lineage,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
     pub(super) unreadable: Option<Fault>,
+    /// The missing record of a later epoch whose objects pass the end, and may be this history's.
+    lost_epoch: Option<String>,
     outlived: Outlived,
 }
 
@@ -178,6 +180,7 @@ impl Catalog {
             lineage: Lineage::default(),
             forked_after: None,
             unreadable: None,
+            lost_epoch: None,
         })
     }
 
@@ -200,15 +203,32 @@ impl Catalog {
             };
             catalog.parent = Some(source.parent);
         }
-        let (lineage, count) = (catalog.read_lineage()?, catalog.objects().count());
+        let lineage = catalog.read_lineage()?;
+        let listed = Vec::from_iter(catalog.objects().copied());
         // A leader checked the objects of epochs that the list has dropped, and continued them.
         catalog.retain(|object| {
             let ancestry = object.point().map(|it| lineage.ancestry(Position::MAX, it));
             !matches!(ancestry, Some(Ancestry::Ahead | Ancestry::Forked { .. }))
         });
-        catalog.foreign_count = count - catalog.objects().count();
+        catalog.foreign_count = listed.len() - catalog.objects().count();
         catalog.lineage = lineage;
+        catalog.lost_epoch = catalog.find_lost_epoch(&listed)?;
         Ok(catalog)
+    }
+
+    /// A leader records its epoch before its first object. Without that record, the objects after
+    /// an outdated head look like a clone's.
+    fn find_lost_epoch(&self, listed: &[Object]) -> Result<Option<String>, Error> {
+        let (end, last) = (self.end(), self.lineage.last());
+        let epochs = listed.iter().filter(|it| it.to > end);
+        let epochs = epochs.filter_map(|it| it.epoch);
+        let later = epochs.filter(|it| last.is_some_and(|last| it.term > last.id.term));
+        for epoch in BTreeSet::from_iter(later) {
+            if self.timeline.lineage_of(epoch)?.is_none() {
+                return Ok(Some(self.timeline.epoch_document(epoch)));
+            }
+        }
+        Ok(None)
     }
 
     /// The history of the head's writer, or of the last later leader that continues it.
@@ -418,11 +438,11 @@ impl Catalog {
         .map(|start| Fault::MissingBase(start.revision))
     }
 
+    /// The reason why the timeline's end is unknown.
     pub(super) fn missing_head(&self) -> Option<Fault> {
-        self.head.is_none().then(|| {
-            self.unreadable
-                .clone()
-                .unwrap_or(Fault::NoHead(self.timeline.head_name()))
-        })
+        match self.head {
+            Some(_) => self.lost_epoch.clone().map(Fault::NoHead),
+            None => (self.unreadable.clone()).or(Some(Fault::NoHead(self.timeline.head_name()))),
+        }
     }
 }

@@ -89,7 +89,7 @@ pub fn verify(
     // The leader may have expired objects since the listing.
     let start = catalog.timeline.head()?.and_then(|head| head.start);
     let mut verified = verifier.verified;
-    verified.is_restorable = catalog.head.is_some() && verified.covers(catalog, start);
+    verified.is_restorable = catalog.missing_head().is_none() && verified.covers(catalog, start);
     Ok(verified)
 }
 

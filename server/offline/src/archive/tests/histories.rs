@@ -61,3 +61,29 @@ fn a_stale_or_lost_head_hides_no_object_of_a_later_leader() {
         .remove(&source.timeline.head_name());
     assert_restores(&source, Target::Revision(6));
 }
+
+#[test]
+fn a_stale_head_beside_a_lost_epoch_is_no_end() {
+    let mut source = common_past();
+    let stale = source.head.clone();
+    elect(&mut source, 2, 2);
+    source.segment_until(6);
+    let record = source
+        .timeline
+        .epoch_document(EpochId { term: 2, nonce: 2 });
+    source.storage.objects.lock().remove(&record).unwrap();
+    assert_restores(&source, Target::Latest);
+
+    source.timeline.write_head(&stale).unwrap();
+    let refusal = source.restore(Target::Latest).err().unwrap().to_string();
+    assert!(refusal.contains(&record), "{refusal}");
+    assert!(!source.verify().is_restorable);
+    assert_eq!(
+        source
+            .restore(Target::Revision(3))
+            .unwrap()
+            .store
+            .revision(),
+        3
+    );
+}
