@@ -9,20 +9,23 @@ use super::census::Census;
 /// The counters cover the time between two readings, but none before the first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lull {
-    first: Census,
+    /// The last two readings. etcd may count a call between its reads of two counters.
+    readings: [Census; 2],
     since: Instant,
 }
 
 impl Lull {
     pub(crate) fn new(first: Census) -> Self {
-        let since = Instant::now();
-        Self { first, since }
+        let (readings, since) = ([first; 2], Instant::now());
+        Self { readings, since }
     }
 
     /// The length up to the reading `next`, which was asked for at `asked`. It is `None`, and the
     /// lull begins anew, unless `next` rules a client out.
     pub(crate) fn extend(&mut self, next: Census, asked: Instant) -> Option<Duration> {
-        let has_changed = |count: fn(&Census) -> i64| count(&next) != count(&self.first);
+        let [earlier, last] = self.readings;
+        self.readings = [last, next];
+        let has_changed = |count: fn(&Census) -> i64| count(&next) != count(&earlier);
         // No counter has both the method and the client, so a call raises two.
         if has_changed(|it| it.started_at)
             || has_changed(|it| it.foreign_streams) && has_changed(|it| it.begun_renewals)
@@ -64,6 +67,25 @@ mod tests {
                 let length = lull.extend(census(next), Instant::now());
                 assert_eq!(length, expected, "{what}");
             }
+        }
+    }
+
+    #[test]
+    fn two_counters_show_a_client_only_if_they_rise_at_about_the_same_time() {
+        for (counts, has_ended) in [
+            ([(1, 0), (1, 1), (1, 1)], true),
+            ([(1, 0), (1, 0), (1, 1)], false),
+        ] {
+            let mut lull = Lull::new(Census::default());
+            let lengths = counts.map(|(foreign_calls, begun_grants)| {
+                let next = Census {
+                    foreign_calls,
+                    begun_grants,
+                    ..Census::default()
+                };
+                lull.extend(next, Instant::now())
+            });
+            assert_eq!(lengths.contains(&None), has_ended, "{counts:?}");
         }
     }
 }

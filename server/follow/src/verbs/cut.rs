@@ -103,12 +103,12 @@ impl Verb {
             self.check_primary(&primary_status(&following).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
-        // These can take so long that the findings above are outdated. The second ends the session.
+        // These can take so long that the findings above are outdated. The first ends the session.
         let began = Instant::now();
-        if source.is_etcd() {
-            self.check_stragglers(source).await?;
-        }
         self.check_hashes().await?;
+        if source.is_etcd() {
+            self.check_stragglers().await?;
+        }
         let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
         if is_cut && source.is_etcd() && began.elapsed() > TICK / 2 {
             let following = self.following().await?;

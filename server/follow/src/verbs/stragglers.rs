@@ -3,7 +3,7 @@
 //! The fence does not stop renewals, so such a client would believe that it holds a lock which this
 //! cluster passes on. It may show only once in a TTL, which the short look for clients misses.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quoin_proto::quoinapipb::finding::Kind;
 use tokio::time::{Instant, sleep};
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::{checks::name_of, verb::Verb};
 use crate::error::Result;
 use crate::member::TICK;
-use crate::source::{Connection, census::Census, lull::Lull};
+use crate::source::{census::Census, lull::Lull};
 
 /// The TTL of a session of etcd's Go client. Leases of an hour are common, and nobody renews those.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -19,15 +19,16 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 impl Verb {
     /// Waits until no other client has granted or renewed a lease for the longest TTL. The time
     /// since an earlier look of this member counts.
-    pub(super) async fn check_stragglers(&mut self, etcd: &Connection) -> Result<()> {
+    pub(super) async fn check_stragglers(&mut self) -> Result<()> {
         let local = self.local.clone();
         let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
         let ttl = Duration::from_secs(ttl.unsigned_abs());
         if ttl.is_zero() || self.request.force || !self.may_go_on() {
             return Ok(());
         }
+        let etcd = Arc::clone(&self.following().await?.source);
+        let members = self.locate_voters(&etcd).await?;
         let (link, activity) = (local.link()?, local.begin("looking for renewals at etcd"));
-        let members = self.locate_voters(etcd).await?;
         // Only a call during this look refuses the cut. An earlier client may have been moved.
         let mut present = BTreeMap::new();
         loop {
@@ -51,10 +52,12 @@ impl Verb {
                 };
                 quiet = quiet.min(extend(&mut local.lulls.lock()).unwrap_or_default());
                 if extend(&mut present).is_none() {
+                    // The client may go on renewing in its stream, which no counter shows.
+                    local.lulls.lock().remove(&member.id);
                     let text = format!(
                         "{name} still has clients: one may keep a lease there, and would not learn \
                          that it has expired here; point it at this cluster, or repeat the command \
-                         if that was your own etcdctl"
+                         if that was etcdctl, as in a health probe"
                     );
                     self.note(Kind::Obstacle, text);
                     return Ok(());

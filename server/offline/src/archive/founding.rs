@@ -200,19 +200,17 @@ impl History {
         let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
         for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
-            if last.is_superseded()? || may_be_standby(&last)? || self.may_have_owned(&id)? {
+            if last.is_superseded()? || may_be_standby(&last)? || self.is_former_owner(&id)? {
                 objects.extend(sites.into_iter().map(site_document));
             }
         }
         Ok(objects)
     }
 
-    /// Whether the timeline `id` may have owned the archive before. Blocks.
-    fn may_have_owned(&self, id: &str) -> Result<bool, quoin_archive::Error> {
+    /// Whether the timeline `id` has owned the archive before. Blocks.
+    fn is_former_owner(&self, id: &str) -> Result<bool, quoin_archive::Error> {
         let line = Owner::read(&*self.storage)?.unwrap_or_default().line;
-        // After a loss of `owner.json`, the line is empty or begins anew, maybe with a drill.
-        let is_before_line = line.first().is_none_or(|first| id < first.as_str());
-        Ok(is_before_line || line.iter().rev().skip(1).any(|it| it == id))
+        Ok(line.iter().rev().skip(1).any(|it| it == id))
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.
