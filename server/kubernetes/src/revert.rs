@@ -84,7 +84,9 @@ impl Difference<'_> {
         let digits = self.key.iter().rev().take_while(|it| it.is_ascii_digit());
         let stem = &self.key[..self.key.len() - digits.count()];
         let is_numbered = stem != self.key && stem.ends_with(format!("{name}-").as_bytes());
-        let is_named = is_numbered || self.key.ends_with(name.as_bytes());
+        // Node's `etcd3` writes the id in decimal, and `etcdctl` prints it with leading zeros.
+        let names = [name, format!("/{lease}"), format!("/{lease:016x}")];
+        let is_named = is_numbered || names.iter().any(|it| self.key.ends_with(it.as_bytes()));
         lease != 0 && is_named && self.past.is_some() != self.present.is_some()
     }
 
@@ -240,6 +242,8 @@ mod tests {
             ("job/a1", None, empty, true),
             ("job/a1", empty, None, true),
             ("job/a1", value, None, true),
+            ("job/161", value, None, true),
+            ("job/00000000000000a1", None, value, true),
             ("job/a1-0", None, empty, true),
             ("job/a1-17", empty, None, true),
             ("job/a1-17", value, None, true),
