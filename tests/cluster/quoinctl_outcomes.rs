@@ -1,8 +1,8 @@
 //! quoinctl reports no success that it did not have, and takes what its help shows.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
-use std::process::Command;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
@@ -226,4 +226,25 @@ async fn the_transaction_in_the_help_runs() {
     let (status, _, errors) = finish(&mut aimed_at(&cluster, "txn"), input);
     assert_eq!(status, 0, "{errors}");
     assert_eq!(get(&cluster, 0, "/app/colour").await.unwrap(), "green");
+}
+
+#[tokio::test]
+async fn a_lock_that_a_late_answer_shows_to_be_lost_is_no_success() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let mut holder = aimed_at(&cluster, "lock --ttl=600 job -- sh -c");
+    let holder = holder.arg("echo began; read line").stdin(Stdio::piped());
+    let mut holder = holder.spawn().unwrap();
+    let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "began");
+    cluster.kill(0).unwrap();
+    fs::remove_dir_all(&cluster.member(0).unwrap().data).unwrap();
+    holder.stdin.take().unwrap().write_all(b"\n").unwrap();
+    // The outage outlasts two attempts at the last check.
+    tokio::time::sleep(std::time::Duration::from_millis(4500)).await;
+    cluster.start_all().unwrap();
+    let output = holder.wait_with_output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    // On a busy machine, the member may start too late to answer.
+    let is_lost = said.contains("the lock was lost") && output.status.code() == Some(1);
+    assert!(is_lost || said.contains("another holder may"), "{said}");
 }

@@ -11,7 +11,10 @@ use crate::progress::Progress;
 /// How long the release is repeated. Its failure does not undo the work that was done.
 pub(crate) const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
 
-const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) const UNCONFIRMED: &str =
+    "Warning: no member confirmed the release; the lease ends by itself";
 
 /// SIGINT and SIGTERM.
 pub(crate) struct Stop {
@@ -54,20 +57,23 @@ pub(crate) async fn release(client: &Client, lease: i64) -> Result<(), Failure> 
                 Err(error) if error.server_kind() == Some(ServerErrorKind::LeaseNotFound) => {
                     break Ok(());
                 }
-                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {
-                    tokio::time::sleep(RELEASE_PAUSE).await
-                }
+                Err(error) if may_pass(&error) => tokio::time::sleep(RELEASE_PAUSE).await,
                 revoked => break revoked.map_err(Failure::from),
             }
         }
     };
     tokio::select! {
         revoked = tokio::time::timeout(RELEASE_TIME_MAX, revoke) => revoked.unwrap_or_else(|_| {
-            crate::complain("Warning: no member confirmed the release; the lease ends by itself");
+            crate::complain(UNCONFIRMED);
             Ok(())
         }),
         () = stop.asked() => Err(canceled()),
     }
+}
+
+/// Whether the same call may get an answer later.
+pub(crate) fn may_pass(error: &quoin_client::Error) -> bool {
+    !error.certainly_not_executed() || is_outage(error)
 }
 
 pub(crate) fn canceled() -> Failure {

@@ -15,7 +15,9 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
 use crate::progress::Progress;
-use crate::stop::{RELEASE_TIME_MAX, Stop, canceled, release};
+use crate::stop::{
+    RELEASE_PAUSE, RELEASE_TIME_MAX, Stop, UNCONFIRMED, canceled, may_pass, release,
+};
 
 /// A signal to the whole group may end the command this long before it reaches this task.
 const SIGNAL_DELAY: Duration = Duration::from_millis(20);
@@ -37,14 +39,23 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     // Until here nothing is held, and a signal ends the process by itself.
     let mut stop = Stop::new()?;
     let mutex = Mutex::new(&client, &name, lease);
+    let mut is_cut_off = false;
     let result = tokio::select! {
         guard = mutex.lock() => match guard {
-            Ok(guard) => hold(&client, printer, &guard, command, &mut keeper, &mut stop).await,
+            Ok(guard) => {
+                let (keeper, stop) = (&mut keeper, &mut stop);
+                hold(&client, printer, &guard, command, keeper, stop, &mut is_cut_off).await
+            }
             Err(error) => Err(error.into()),
         },
         _ = keeper.lost() => Err(expired()),
         () = stop.asked() => Err(canceled()),
     };
+    if is_cut_off {
+        crate::complain(UNCONFIRMED);
+        crate::complain("Warning: if a standby was promoted, another holder may have run there");
+        return result;
+    }
     if !keeper.is_alive() {
         // The lock went with the lease, and there may be nobody to ask.
         return result;
@@ -62,9 +73,10 @@ async fn hold(
     command: &[Vec<u8>],
     keeper: &mut LeaseKeeper,
     stop: &mut Stop,
+    is_cut_off: &mut bool,
 ) -> Result<(), Failure> {
     if !command.is_empty() {
-        return execute(client, guard, keeper, command, stop).await;
+        return execute(client, guard, keeper, command, stop, is_cut_off).await;
     }
     let show = async {
         let reply = client.get(Get::key(guard.key().clone())).await?;
@@ -90,13 +102,15 @@ fn expired() -> Failure {
     Failure::new(STATUS_ERROR, "session expired")
 }
 
-/// Runs a command while the lock is held, and stops it if the lock is lost.
+/// Runs a command while the lock is held, and stops it if the lock is lost. Sets `is_cut_off` if no
+/// member answers afterwards.
 async fn execute(
     client: &Client,
     guard: &MutexGuard,
     keeper: &mut LeaseKeeper,
     words: &[Vec<u8>],
     stop: &mut Stop,
+    is_cut_off: &mut bool,
 ) -> Result<(), Failure> {
     if !keeper.is_alive() {
         return Err(expired());
@@ -155,7 +169,11 @@ async fn execute(
     let is_kept = ended.is_some()
         && keeper.is_alive()
         && tokio::select! {
-            is_lost = is_lost(client, guard) => !is_lost,
+            is_held = is_held(client, guard) => {
+                *is_cut_off = is_held.is_none();
+                // Without an answer, the living lease must do as proof of the lock.
+                is_held.unwrap_or(true)
+            }
             () = stop.asked() => return Err(canceled()),
         };
     let Some(status) = ended.filter(|_| is_kept) else {
@@ -189,9 +207,19 @@ async fn explain_signal(mut signals: Stop, command_id: u32) -> Infallible {
     std::future::pending().await
 }
 
-/// Without an answer, the living lease must do as proof of the lock.
-async fn is_lost(client: &Client, guard: &MutexGuard) -> bool {
-    let check = Txn::new().when(guard.is_held()).when(guard.is_first());
-    let reply = client.with_timeout(RELEASE_TIME_MAX / 2).txn(check).await;
-    reply.is_ok_and(|it| !it.succeeded)
+/// Whether the lock is still held; `None` if no member answers for as long as a release would wait.
+async fn is_held(client: &Client, guard: &MutexGuard) -> Option<bool> {
+    let client = client.with_timeout(RELEASE_TIME_MAX / 4);
+    let asked = async {
+        loop {
+            let check = Txn::new().when(guard.is_held()).when(guard.is_first());
+            match client.txn(check).await {
+                Ok(reply) => break reply.succeeded,
+                Err(error) if may_pass(&error) => tokio::time::sleep(RELEASE_PAUSE).await,
+                // The release reports such a refusal.
+                Err(_) => break true,
+            }
+        }
+    };
+    tokio::time::timeout(RELEASE_TIME_MAX, asked).await.ok()
 }
