@@ -127,16 +127,12 @@ async fn a_drill_is_not_restored_unattended_after_the_record_of_the_owner_is_los
         drill(&site).await;
         let ids = site.wait_roles(&["owner", "successor"]).await;
         fs::remove_file(site.path("archive/owner.json")).unwrap();
-        let reason = if has_source {
-            site.says("archive extract archive a.db", 0, "If it is a drill's");
-            "has not taken the archive over".to_owned()
-        } else {
-            // Only the record of production's hosts is left to tell.
+        if !has_source {
             fs::remove_file(site.path(&format!("archive/{}/source.json", ids[1]))).unwrap();
-            format!("in timeline {}", ids[1])
-        };
+        }
+        site.says("archive extract archive a.db", 0, "If it is a drill's");
         site.lose_disk();
-        site.wait_logged(&reason).await;
+        site.wait_logged("has not taken the archive over").await;
         let line = format!("archive take-over archive --timeline={}", ids[0]);
         site.run(&line, 0);
         assert_eq!(site.served().await, "production");

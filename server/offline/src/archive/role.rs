@@ -3,6 +3,7 @@
 //! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
 
 use quoin_archive::Owner;
+use quoin_failpoint::planted;
 
 use super::catalog::Catalog;
 use super::descent::{ancestors, narrow_to_common_past, view_from};
@@ -90,8 +91,10 @@ fn add_ancestors(line: &mut Vec<String>, catalogs: &[Catalog]) {
 /// The owner of an archive that records none: the timeline that continues all others.
 pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
-    let current = (catalogs.iter()).filter(|it| !is_outlived(it) && !is_guest(it, catalogs));
-    let mut line = Vec::from_iter(line_of(current).iter().map(|it| it.id().to_owned()));
+    let line = line_of(catalogs.iter().filter(|it| !is_outlived(it)));
+    let is_proven = line.last().is_some_and(|it| has_claim(it, catalogs));
+    let line = line.iter().filter(|_| is_proven);
+    let mut line = Vec::from_iter(line.map(|it| it.id().to_owned()));
     // An owner has outlived its ancestors too.
     add_ancestors(&mut line, catalogs);
     Owner {
@@ -101,13 +104,16 @@ pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     }
 }
 
-/// Whether the timeline, or one that it continues, was restored without taking the archive over.
-/// An owner records the ends of all others before its claim, so it has seen its parent.
-fn is_guest(catalog: &Catalog, all: &[Catalog]) -> bool {
-    let line = ancestors(catalog, all);
-    let pairs = line.iter().zip(&line[1..]);
-    let mut unclaimed = pairs.take_while(|(child, parent)| !child.has_seen(parent.id()));
-    unclaimed.any(|(child, _)| child.has_source())
+/// Whether the other records make `last` the owner. A drill continues production too, but only an
+/// owner records the ends of the others, which it does before its claim.
+fn has_claim(last: &Catalog, all: &[Catalog]) -> bool {
+    let mut others = all.iter().filter(|it| it.id() != last.id());
+    // No release that records parents or epochs leaves an archive without an owner.
+    let has_had_owner =
+        last.parent.is_some() || others.clone().any(|it| it.lineage.last().is_some());
+    !has_had_owner
+        || planted!("archive-owner-ignored")
+        || others.all(|it| last.has_seen(it.id()) && !it.has_seen(last.id()))
 }
 
 /// `catalogs` by their revisions, if the last one continues all others; otherwise none.
