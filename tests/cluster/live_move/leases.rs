@@ -7,9 +7,11 @@ use quoin_proto::etcdserverpb::{
 };
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{http, moving::as_etcd, wait};
+use quoin_tests::moving::{as_etcd, start_follower};
+use quoin_tests::{http, wait};
 
-use super::support::{ctl, force, grant, pair};
+use super::support::{ctl, fill, force, grant, pair};
+use crate::client_tls::{command, finish};
 
 async fn regranted() -> (Cluster, Cluster) {
     let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
@@ -196,4 +198,22 @@ async fn a_client_that_renews_at_etcd_now_and_then_stops_the_cut_until_it_has_mo
         report.contains("no other client has granted or renewed"),
         "{report}"
     );
+}
+
+#[tokio::test]
+async fn what_has_changed_during_the_wait_for_renewals_stops_the_cut() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    let options = Options::new(1).flags(["--quota-backend-bytes=2000000"]);
+    let quoin = start_follower(options, &etcd.urls()).await.unwrap();
+    grant(&quoin, 20);
+    let line = format!("--endpoints={} move cut --yes", quoin.url(0));
+    let cut = std::thread::spawn(move || finish(&mut command(&line), ""));
+    let waits = || quoin.logs()[0].1.contains("looking for renewals");
+    let waited = wait::until_true("the wait", wait::DEADLINE, waits);
+    waited.await.unwrap();
+    fill(&quoin, "large", 19).await;
+    let (status, output, errors) = cut.join().unwrap();
+    let is_named = output.contains("bytes of its quota of 2000000");
+    assert!(status != 0 && is_named, "{output}{errors}");
+    ctl(&etcd, "put still open").unwrap();
 }

@@ -74,6 +74,28 @@ impl Verb {
             following.sync_users().await?;
             polls.lock().await.sync(true).await?;
         }
+        self.check_present(&following).await?;
+        if source.is_etcd() {
+            self.forecast_rollback(source).await?;
+        }
+        self.estimate_pause(dry_run(&following).await?);
+        // These can take so long that the findings above are outdated. The first ends the session.
+        let began = Instant::now();
+        self.check_hashes().await?;
+        if source.is_etcd() {
+            self.check_stragglers().await?;
+        }
+        let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
+        if is_cut && began.elapsed() > TICK / 2 {
+            let following = self.following().await?;
+            self.check_present(&following).await?;
+        }
+        Ok(())
+    }
+
+    /// The checks that are short, and whose subjects can change at any time.
+    async fn check_present(&mut self, following: &Following) -> Result<()> {
+        let (session, source) = (&following.session, &following.source);
         if let Err(error) = session.check_flags() {
             self.note(Kind::Obstacle, error.to_string());
         }
@@ -97,23 +119,9 @@ impl Verb {
         if source.is_etcd() {
             self.check_etcd_quota().await?;
             self.check_left_behind(source).await?;
-            self.check_clients_beside(&following).await?;
-            self.forecast_rollback(source).await?;
+            self.check_clients_beside(following).await?;
         } else {
-            self.check_primary(&primary_status(&following).await?);
-        }
-        self.estimate_pause(dry_run(&following).await?);
-        // These can take so long that the findings above are outdated. The first ends the session.
-        let began = Instant::now();
-        self.check_hashes().await?;
-        if source.is_etcd() {
-            self.check_stragglers().await?;
-        }
-        let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
-        if is_cut && source.is_etcd() && began.elapsed() > TICK / 2 {
-            let following = self.following().await?;
-            self.check_clients_beside(&following).await?;
-            self.check_etcd_quota().await?;
+            self.check_primary(&primary_status(following).await?);
         }
         Ok(())
     }
