@@ -126,7 +126,7 @@ async fn orphans_are_told_apart_without_their_environment() {
         .args(holder.get_args())
         .env("NESTED", nested)
         .current_dir(&folder)
-        .stdout(std::process::Stdio::piped())
+        .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();

@@ -73,6 +73,20 @@ async fn verify_names_a_damaged_record_of_ownership() {
 }
 
 #[tokio::test]
+async fn verify_fails_without_a_base_although_the_head_expects_none() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
+    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let timeline = quoin_archive::Timeline::all(&storage).unwrap().remove(0);
+    let mut head = timeline.head().unwrap().unwrap();
+    (head.start, head.end) = (None, None);
+    timeline.write_head(&head).unwrap();
+    fs::remove_dir_all(site.head().with_file_name("base")).unwrap();
+    site.says("archive verify archive", 1, "it has no base");
+}
+
+#[tokio::test]
 async fn verify_passes_again_once_a_base_has_replaced_a_lost_segment() {
     let site = Site::start(Options::new(1)).await;
     site.write(&["put a 2", "put a 3", "compaction 3", "put a 4"])

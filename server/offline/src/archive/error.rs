@@ -27,7 +27,10 @@ pub enum ArchiveError {
     #[error("the pairs take more than 1 GiB; choose a longer prefix, or a lower --limit")]
     TooLarge,
     /// No timeline has an object.
-    #[error("there is no archive at this URL; give the one of the members' --archive")]
+    #[error(
+        "there is no archive at this URL; give the one of the members' --archive, and wait for \
+         their first base"
+    )]
     Empty,
     /// The timeline that was asked for is not there.
     #[error("the archive has no timeline {0:?}; `quoinctl archive list` shows them")]

@@ -46,6 +46,10 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 complaints.extend(cause.map(|fault| complaint(catalog, &found.spans, fault)));
                 fatal.extend(found.faults.iter().cloned());
             }
+            if is_chosen && found.spans.is_empty() && found.faults.is_empty() {
+                let id = catalog.timeline.id();
+                complaints.push(format!("timeline {id}: it has no base"));
+            }
             if is_chosen && catalog.is_distrusted && catalog.role == Role::Owner {
                 let id = catalog.timeline.id();
                 complaints.push(format!(
