@@ -165,10 +165,15 @@ impl Estate {
                 .and_then(|it| it.running());
             leader.is_some_and(|leader| it.green_revision(quiet) == Some(leader.store().revision()))
         };
+        let mut named = None;
         if !self.run_for(ALERT_INTERVALS * self.bucket.interval, is_green) {
-            self.follow_advice()?;
+            named = self.follow_advice(None)?;
         }
-        let has_recovered = self.run_for(RECOVERY_MAX, is_green);
+        let mut has_recovered = self.run_for(RECOVERY_MAX, is_green);
+        // A leader that was still backing off finds its fork only later, and begins a new timeline.
+        if !has_recovered && named.is_some() && self.follow_advice(named)?.is_some() {
+            has_recovered = self.run_for(RECOVERY_MAX, is_green);
+        }
         let restored = self.unattended(Client::Oracle)?;
         let leader = self.worlds[self.production]
             .leader()
@@ -189,19 +194,21 @@ impl Estate {
         self.check_descent(own)
     }
 
-    /// A leader that does not own the archive logs the command that hands it over.
-    fn follow_advice(&mut self) -> Checked {
+    /// A leader that does not own the archive logs the command that hands it over. Runs it unless
+    /// it is for the timeline `named` again, and returns the timeline if it has.
+    fn follow_advice(&mut self, named: Option<String>) -> Checked<Option<String>> {
         let world = &self.worlds[self.production];
         let leader = world
             .leader()
             .and_then(|it| it.running())
             .ok_or("there is no leader")?;
-        if !leader.archive_health().is_owner {
-            self.record.note("accident-take-over", &[]);
-            let mark = ArchiveMark::read(leader.store().read().backend(), world.around.cluster_id);
-            let storage = self.bucket.access(Client::Operator);
-            owner_of(&storage)?.hand_to(&Timeline::new(storage, &mark.timeline))?;
+        let mark = ArchiveMark::read(leader.store().read().backend(), world.around.cluster_id);
+        if leader.archive_health().is_owner || named.as_ref() == Some(&mark.timeline) {
+            return Ok(None);
         }
-        Ok(())
+        self.record.note("accident-take-over", &[]);
+        let storage = self.bucket.access(Client::Operator);
+        owner_of(&storage)?.hand_to(&Timeline::new(storage, &mark.timeline))?;
+        Ok(Some(mark.timeline))
     }
 }

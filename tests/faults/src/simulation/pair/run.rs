@@ -11,6 +11,9 @@ use crate::simulation::nemesis::{Fault, Victim};
 use crate::simulation::world::{RECOVERY_MAX, World};
 use crate::simulation::{Outcome, Settings, Situation, changes::Changes};
 
+/// Milliseconds for which a cut looks for clients that renew their leases at etcd.
+const RENEWALS_WAIT_MAX: u64 = 60_000;
+
 impl Pair {
     /// Runs to the end, or to the first violation.
     pub(crate) fn run(mut self, settings: &Settings) -> Outcome {
@@ -76,10 +79,15 @@ impl Pair {
         attempt: impl Fn(&mut Self),
         is_over: impl Fn(&Self) -> bool,
     ) {
-        for _ in 0..RECOVERY_MAX / 1000 {
+        let (mut spent, mut waited) = (0, 0);
+        while spent < RECOVERY_MAX {
             attempt(self);
             if self.run_for(1000, &is_over) {
                 return;
+            }
+            match self.awaits_renewals() && waited < RENEWALS_WAIT_MAX {
+                true => waited += 1000,
+                false => spent += 1000,
             }
         }
         let (agree, sides) = (
@@ -88,6 +96,11 @@ impl Pair {
         );
         self.record
             .violated(|| format!("{failure}: members agree {agree:?}, {sides:?}"));
+    }
+
+    fn awaits_renewals(&self) -> bool {
+        let leader = self.worlds[FOLLOWER].leader().and_then(|it| it.running());
+        leader.is_some_and(|it| it.mover().weak_status()().activity.contains("for renewals"))
     }
 
     /// The source gets data first, because an empty cluster with `--follow` waits for a seed.
