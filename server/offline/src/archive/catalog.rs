@@ -107,7 +107,12 @@ impl Catalog {
                 || claimants.contains(&Some(it.timeline.id()))
         });
         if planted!("archive-owner-ignored") {
-            recorded = None;
+            let line = role::line_of(catalogs.iter());
+            recorded = Some(Owner {
+                line: Vec::from_iter(line.iter().map(|it| it.id().to_owned())),
+                is_presumed: true,
+                ..Owner::default()
+            });
             catalogs.iter_mut().for_each(|it| it.outlived.clear());
         }
         role::assign(&mut catalogs, recorded);

@@ -3,7 +3,6 @@
 //! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
 
 use quoin_archive::Owner;
-use quoin_failpoint::planted;
 
 use super::catalog::Catalog;
 use super::descent::{ancestors, narrow_to_common_past, view_from};
@@ -111,9 +110,7 @@ fn has_claim(last: &Catalog, all: &[Catalog]) -> bool {
     // No release that records parents or epochs leaves an archive without an owner.
     let has_had_owner =
         last.parent.is_some() || others.clone().any(|it| it.lineage.last().is_some());
-    !has_had_owner
-        || planted!("archive-owner-ignored")
-        || others.all(|it| last.has_seen(it.id()) && !it.has_seen(last.id()))
+    !has_had_owner || others.all(|it| last.has_seen(it.id()) && !it.has_seen(last.id()))
 }
 
 /// `catalogs` by their revisions, if the last one continues all others; otherwise none.
