@@ -324,8 +324,9 @@ async fn an_idle_follower_that_could_not_pass_writes_on_is_not_healthy() {
     cluster.wait_ready().await.unwrap();
     let old = cluster.wait_leader().await.unwrap();
     let (leader, follower) = ((old + 1) % 3, (old + 2) % 3);
-    // This ends any connection for writes from a first election that the member has won.
-    restart(&mut cluster, leader).await;
+    // If the next leader has won a first election, the follower has a connection for writes to it,
+    // and may dial that again after the leader's restart. Its own restart ends it for good.
+    restart(&mut cluster, follower).await;
     wait_status(&cluster, "", 0, &[]).await;
     let header = cluster.status(leader).await.unwrap().header;
     let target_id = header.unwrap().member_id;
