@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use quoin_client::{Client, ServerErrorKind};
+use quoin_client::{Client, Error, ServerErrorKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Failure, STATUS_ERROR, is_outage};
 use crate::progress::Progress;
 
-/// How long the release is repeated. Its failure does not undo the work that was done.
-pub(crate) const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
-
-pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(100);
-
-pub(crate) const UNCONFIRMED: &str =
-    "Warning: no member confirmed the release; the lease ends by itself";
+/// How long a last call is repeated. Its failure does not undo the work that was done.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(8);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// SIGINT and SIGTERM.
 pub(crate) struct Stop {
@@ -47,33 +43,41 @@ pub(crate) async fn release(client: &Client, lease: i64) -> Result<(), Failure> 
     // A new one: signals that came while a command ran were for the command.
     let mut stop = Stop::new()?;
     let _progress = Progress::start("releasing the lease; Ctrl-C leaves it to expire");
-    let revoke = async {
+    let revoked = tokio::select! {
+        revoked = retry(client, async |client| client.revoke(lease).await) => revoked,
+        () = stop.asked() => return Err(canceled()),
+    };
+    match revoked {
+        Some(Err(error)) if error.server_kind() != Some(ServerErrorKind::LeaseNotFound) => {
+            return Err(error.into());
+        }
+        Some(_) => {}
+        None => warn_unreleased(),
+    }
+    Ok(())
+}
+
+pub(crate) fn warn_unreleased() {
+    crate::complain("Warning: no member confirmed the release; the lease ends by itself");
+}
+
+/// Repeats an idempotent call through an election or a failover; `None` if no member answers.
+pub(crate) async fn retry<T>(
+    client: &Client,
+    call: impl AsyncFn(&Client) -> Result<T, Error>,
+) -> Option<Result<T, Error>> {
+    let client = client.with_timeout(RETRY_TIME_MAX / 4);
+    let answered = async {
         loop {
-            match client
-                .with_timeout(RELEASE_TIME_MAX / 4)
-                .revoke(lease)
-                .await
-            {
-                Err(error) if error.server_kind() == Some(ServerErrorKind::LeaseNotFound) => {
-                    break Ok(());
+            match call(&client).await {
+                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                Err(error) if may_pass(&error) => tokio::time::sleep(RELEASE_PAUSE).await,
-                revoked => break revoked.map_err(Failure::from),
+                answer => break answer,
             }
         }
     };
-    tokio::select! {
-        revoked = tokio::time::timeout(RELEASE_TIME_MAX, revoke) => revoked.unwrap_or_else(|_| {
-            crate::complain(UNCONFIRMED);
-            Ok(())
-        }),
-        () = stop.asked() => Err(canceled()),
-    }
-}
-
-/// Whether the same call may get an answer later.
-pub(crate) fn may_pass(error: &quoin_client::Error) -> bool {
-    !error.certainly_not_executed() || is_outage(error)
+    tokio::time::timeout(RETRY_TIME_MAX, answered).await.ok()
 }
 
 pub(crate) fn canceled() -> Failure {

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
@@ -15,14 +16,19 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
 use crate::progress::Progress;
-use crate::stop::{
-    RELEASE_PAUSE, RELEASE_TIME_MAX, Stop, UNCONFIRMED, canceled, may_pass, release,
-};
+use crate::stop::{Stop, canceled, release, retry, warn_unreleased};
 
 /// A signal to the whole group may end the command this long before it reaches this task.
 const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 /// A command that has got the signal too has usually ended by then.
 const EXIT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The end of work during which the lock was not seen to be lost.
+struct Finished {
+    result: Result<(), Failure>,
+    /// No member answered afterwards, so only the living lease speaks for the lock.
+    is_cut_off: bool,
+}
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -39,20 +45,21 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     // Until here nothing is held, and a signal ends the process by itself.
     let mut stop = Stop::new()?;
     let mutex = Mutex::new(&client, &name, lease);
-    let mut is_cut_off = false;
-    let result = tokio::select! {
+    let finished = tokio::select! {
         guard = mutex.lock() => match guard {
-            Ok(guard) => {
-                let (keeper, stop) = (&mut keeper, &mut stop);
-                hold(&client, printer, &guard, command, keeper, stop, &mut is_cut_off).await
+            Ok(guard) if command.is_empty() => {
+                hold(&client, printer, &guard, &mut keeper, &mut stop).await
             }
+            Ok(guard) => execute(&client, &guard, &mut keeper, command, &mut stop).await,
             Err(error) => Err(error.into()),
         },
         _ = keeper.lost() => Err(expired()),
         () = stop.asked() => Err(canceled()),
     };
+    let is_cut_off = finished.as_ref().is_ok_and(|it| it.is_cut_off);
+    let result = finished.and_then(|it| it.result);
     if is_cut_off {
-        crate::complain(UNCONFIRMED);
+        warn_unreleased();
         crate::complain("Warning: if a standby was promoted, another holder may have run there");
         return result;
     }
@@ -64,20 +71,14 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     result.and(released)
 }
 
-/// Prints the key and waits for a signal, or runs the command. Leaves the release
-/// to the caller.
+/// Prints the key and waits for a signal. Leaves the release to the caller.
 async fn hold(
     client: &Client,
     printer: Printer,
     guard: &MutexGuard,
-    command: &[Vec<u8>],
     keeper: &mut LeaseKeeper,
     stop: &mut Stop,
-    is_cut_off: &mut bool,
-) -> Result<(), Failure> {
-    if !command.is_empty() {
-        return execute(client, guard, keeper, command, stop, is_cut_off).await;
-    }
+) -> Result<Finished, Failure> {
     let show = async {
         let reply = client.get(Get::key(guard.key().clone())).await?;
         if reply.kvs.is_empty() {
@@ -89,12 +90,12 @@ async fn hold(
     };
     tokio::select! {
         failed = show => failed,
-        () = stop.asked() => Ok(()),
+        () = stop.asked() => Ok(Finished { result: Ok(()), is_cut_off: false }),
         _ = keeper.lost() => Err(expired()),
     }
 }
 
-fn is_by_signal(status: &std::process::ExitStatus) -> bool {
+fn is_by_signal(status: &ExitStatus) -> bool {
     status.code().is_none()
 }
 
@@ -102,16 +103,14 @@ fn expired() -> Failure {
     Failure::new(STATUS_ERROR, "session expired")
 }
 
-/// Runs a command while the lock is held, and stops it if the lock is lost. Sets `is_cut_off` if no
-/// member answers afterwards.
+/// Runs a command while the lock is held, and stops it if the lock is lost.
 async fn execute(
     client: &Client,
     guard: &MutexGuard,
     keeper: &mut LeaseKeeper,
     words: &[Vec<u8>],
     stop: &mut Stop,
-    is_cut_off: &mut bool,
-) -> Result<(), Failure> {
+) -> Result<Finished, Failure> {
     if !keeper.is_alive() {
         return Err(expired());
     }
@@ -166,17 +165,14 @@ async fn execute(
     };
     // This process may have been paused while the lock was lost and the command ended.
     let mut stop = Stop::new()?;
-    let is_kept = ended.is_some()
-        && keeper.is_alive()
-        && tokio::select! {
-            is_held = is_held(client, guard) => {
-                *is_cut_off = is_held.is_none();
-                // Without an answer, the living lease must do as proof of the lock.
-                is_held.unwrap_or(true)
-            }
+    let is_held = match ended.is_some() && keeper.is_alive() {
+        true => tokio::select! {
+            is_held = is_held(client, guard) => is_held,
             () = stop.asked() => return Err(canceled()),
-        };
-    let Some(status) = ended.filter(|_| is_kept) else {
+        },
+        false => Some(false),
+    };
+    let Some(status) = ended.filter(|_| is_held != Some(false)) else {
         let mut failure = expired();
         failure.diagnosis = match family.stop(&mut child).await {
             true => "Cause: the lock was lost while the command ran; the command has ended",
@@ -186,6 +182,13 @@ async fn execute(
             + "\nNext: check its work, because another holder may have run beside it";
         return Err(failure);
     };
+    Ok(Finished {
+        result: result_of(status),
+        is_cut_off: is_held.is_none(),
+    })
+}
+
+fn result_of(status: std::io::Result<ExitStatus>) -> Result<(), Failure> {
     let status = status.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
     match status.code() {
         Some(0) => Ok(()),
@@ -209,17 +212,8 @@ async fn explain_signal(mut signals: Stop, command_id: u32) -> Infallible {
 
 /// Whether the lock is still held; `None` if no member answers for as long as a release would wait.
 async fn is_held(client: &Client, guard: &MutexGuard) -> Option<bool> {
-    let client = client.with_timeout(RELEASE_TIME_MAX / 4);
-    let asked = async {
-        loop {
-            let check = Txn::new().when(guard.is_held()).when(guard.is_first());
-            match client.txn(check).await {
-                Ok(reply) => break reply.succeeded,
-                Err(error) if may_pass(&error) => tokio::time::sleep(RELEASE_PAUSE).await,
-                // The release reports such a refusal.
-                Err(_) => break true,
-            }
-        }
-    };
-    tokio::time::timeout(RELEASE_TIME_MAX, asked).await.ok()
+    let check = || Txn::new().when(guard.is_held()).when(guard.is_first());
+    let answer = retry(client, async |client| client.txn(check()).await).await?;
+    // The release reports a refusal.
+    Some(answer.map_or(true, |reply| reply.succeeded))
 }
