@@ -285,7 +285,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use --{{ $labels.flag }}, and may not start again. Its log has the cause."
+          summary: "The next start of {{ $labels.instance }} may fail or do harm because of --{{ $labels.flag }}. Its log has the cause."
           runbook: docs/runbook.md#quoinstartfilefailing
 
       - alert: quoinAuditLinesLost

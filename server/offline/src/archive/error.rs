@@ -114,7 +114,7 @@ pub enum Fault {
     /// The cluster could not archive these changes, and needed a new base.
     #[error("the cluster left a gap between revisions {0} and {1}")]
     Gap(i64, i64),
-    /// Without the head, missing objects at the end would go unnoticed.
+    /// Without the head, or the record of a later epoch, missing objects would go unnoticed.
     #[error("{0} is missing or damaged, so it is unknown where the archive ends")]
     NoHead(String),
     /// The target is before the oldest base.

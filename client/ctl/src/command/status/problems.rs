@@ -311,8 +311,7 @@ impl Findings {
         }
         let files = metrics.samples("quoin_start_file_failing");
         for (labels, _) in files.filter(|it| it.1 > 0.0) {
-            let flag = shown(labels);
-            if flag.contains("initial-cluster") {
+            if labels == r#"flag="initial-cluster""# {
                 let problem = format!("{name} could not replace a lost disk, or restore itself");
                 let next = "give every member the present names and peer URLs in \
                             --initial-cluster, and restart them one at a time; 'quoinctl member \
@@ -320,7 +319,7 @@ impl Findings {
                 self.add("initial-cluster", problem, next);
                 continue;
             }
-            if flag.contains("force-new-cluster") {
+            if labels == r#"flag="force-new-cluster""# {
                 let problem = format!(
                     "{name} still has --force-new-cluster; its next start would remove the other \
                      members, and may lose writes"
@@ -328,6 +327,7 @@ impl Findings {
                 self.add("forced", problem, "restart it now without that flag");
                 continue;
             }
+            let flag = shown(labels);
             let problem = format!("{name} cannot use a file ({flag}), and would not start again");
             self.add(
                 "start-file",

@@ -170,7 +170,7 @@ impl Estate {
             named = self.follow_advice(None)?;
         }
         let mut has_recovered = self.run_for(RECOVERY_MAX, is_green);
-        // A leader that was still backing off finds its fork only later, and begins a new timeline.
+        // A leader may find its fork only after the take-over, and then begins a new timeline.
         if !has_recovered && named.is_some() && self.follow_advice(named)?.is_some() {
             has_recovered = self.run_for(RECOVERY_MAX, is_green);
         }
