@@ -115,9 +115,10 @@ impl Verb {
         let local = self.local.clone();
         let (link, _activity) = (local.link()?, local.begin("looking for clients of etcd"));
         let members = self.locate_voters(etcd).await?;
-        let before = self.response.findings.len();
         let looks = (members.iter()).map(|(it, at)| clients(link, *at, watched == Some(it.id)));
-        for (found, (member, _)) in join_all(looks).await.into_iter().zip(&members) {
+        let looks = join_all(looks).await;
+        let is_unused = (looks.iter()).all(|it| matches!(it, Ok(Some(signs)) if signs.is_empty()));
+        for (found, (member, _)) in looks.into_iter().zip(&members) {
             let name = name_of(member);
             match found {
                 Ok(Some(signs)) if signs.is_empty() => {}
@@ -132,7 +133,7 @@ impl Verb {
                 Err(error) => self.note_unread(&name, &error),
             }
         }
-        if self.response.findings.len() == before {
+        if is_unused {
             self.note(
                 Kind::Ok,
                 format!(

@@ -3,7 +3,7 @@
 //! The fence does not stop renewals, so such a client would believe that it holds a lock which this
 //! cluster passes on. It may show only once in a TTL, which the short look for clients misses.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use quoin_proto::quoinapipb::finding::Kind;
 use tokio::time::{Instant, sleep};
@@ -20,14 +20,21 @@ impl Verb {
     /// Waits until no other client has granted or renewed a lease for the longest TTL. The time
     /// since an earlier look of this member counts.
     pub(super) async fn check_stragglers(&mut self) -> Result<()> {
-        let local = self.local.clone();
-        let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
-        let ttl = Duration::from_secs(ttl.unsigned_abs());
-        if ttl.is_zero() || self.request.force || !self.may_go_on() {
+        if self.request.force || !self.may_go_on() {
             return Ok(());
         }
-        let etcd = Arc::clone(&self.following().await?.source);
-        let members = self.locate_voters(&etcd).await?;
+        let (local, following) = (self.local.clone(), self.following().await?);
+        // etcd's watch does not show a grant, so this cluster may lack the newest lease.
+        if let Some(polls) = &following.polls {
+            polls.lock().await.sync(false).await?;
+        }
+        let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
+        let ttl = Duration::from_secs(ttl.unsigned_abs());
+        if ttl.is_zero() {
+            return Ok(());
+        }
+        let members = self.locate_voters(&following.source).await?;
+        drop(following);
         let (link, activity) = (local.link()?, local.begin("looking for renewals at etcd"));
         // Only a call during this look refuses the cut. An earlier client may have been moved.
         let mut present = BTreeMap::new();
