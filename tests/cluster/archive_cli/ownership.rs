@@ -140,6 +140,28 @@ async fn a_drill_is_not_restored_unattended_after_the_record_of_the_owner_is_los
 }
 
 #[tokio::test]
+async fn hosts_that_have_lost_the_archive_to_others_wait_without_the_record_of_the_owner_too() {
+    for is_rewritten in [false, true] {
+        let mut site = production().await;
+        site.cluster.kill_all().unwrap();
+        let mut moved = site.prepare_other(&[MANAGED]);
+        start_and_write(&mut moved, "moved").await;
+        let ids = site.wait_roles(&["former owner", "owner"]).await;
+        wait_gauge(&moved, "owner", |it| it == 1).await;
+        if !is_rewritten {
+            moved.kill_all().unwrap();
+        }
+        let record = site.path("archive/owner.json");
+        fs::remove_file(&record).unwrap();
+        let is_settled = || record.exists() == is_rewritten;
+        let settled = wait::until_true("the record", wait::DEADLINE, is_settled);
+        settled.await.unwrap();
+        site.lose_disk();
+        site.wait_logged(&format!("in timeline {}", ids[1])).await;
+    }
+}
+
+#[tokio::test]
 async fn a_live_owner_contests_the_unattended_restore_of_a_copy() {
     let mut site = production().await;
     site.cluster.kill_all().unwrap();

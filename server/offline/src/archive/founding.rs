@@ -200,17 +200,11 @@ impl History {
         let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
         for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
-            if last.is_superseded()? || may_be_standby(&last)? || self.is_former_owner(&id)? {
+            if last.is_superseded()? || may_be_standby(&last)? || may_have_owned(&last)? {
                 objects.extend(sites.into_iter().map(site_document));
             }
         }
         Ok(objects)
-    }
-
-    /// Whether the timeline `id` has owned the archive before. Blocks.
-    fn is_former_owner(&self, id: &str) -> Result<bool, quoin_archive::Error> {
-        let line = Owner::read(&*self.storage)?.unwrap_or_default().line;
-        Ok(line.iter().rev().skip(1).any(|it| it == id))
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.
@@ -245,4 +239,15 @@ impl History {
 /// Whether the cluster has been a standby, or an operator has deleted the folder that would tell.
 fn may_be_standby(timeline: &Timeline) -> Result<bool, quoin_archive::Error> {
     Ok(timeline.followed()?.is_some_and(|it| it.until.is_some()) || timeline.head()?.is_none())
+}
+
+/// Whether `timeline`, which is not the owner, may have been one. Blocks.
+fn may_have_owned(timeline: &Timeline) -> Result<bool, quoin_archive::Error> {
+    let (id, owner) = (timeline.id(), Owner::read(timeline.storage())?);
+    let line = owner.unwrap_or_default().line;
+    // The line forgets owners if `owner.json` is lost, or if an operator goes back to a former one.
+    // But each owner after the first has recorded the ends of the others.
+    Ok(line.first().is_none_or(|first| id < first.as_str())
+        || line.iter().any(|it| it == id)
+        || !timeline.outlived()?.is_empty())
 }
