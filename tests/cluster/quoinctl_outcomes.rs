@@ -1,12 +1,13 @@
 //! quoinctl reports no success that it did not have, and takes what its help shows.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Command, Stdio};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
 
 use crate::client_tls::{command, finish, succeed};
 use crate::support::{get, put, revision};
@@ -228,17 +229,24 @@ async fn the_transaction_in_the_help_runs() {
     assert_eq!(get(&cluster, 0, "/app/colour").await.unwrap(), "green");
 }
 
+/// Waits until the lock's command runs. It succeeds once the file is dropped.
+fn hold(cluster: &Cluster, line: &str) -> (Child, NamedTempFile) {
+    let running = NamedTempFile::new().unwrap();
+    let mut holder = aimed_at(cluster, &format!("{line} -- sh -c"));
+    let holder = holder.arg(r#"echo began; while [ -e "$0" ]; do sleep 0.05; done"#);
+    let mut holder = holder.arg(running.path()).spawn().unwrap();
+    let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "began");
+    (holder, running)
+}
+
 #[tokio::test]
 async fn a_lock_that_a_late_answer_shows_to_be_lost_is_no_success() {
     let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
-    let mut holder = aimed_at(&cluster, "lock --ttl=600 job -- sh -c");
-    let holder = holder.arg("echo began; read line").stdin(Stdio::piped());
-    let mut holder = holder.spawn().unwrap();
-    let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
-    assert_eq!(lines.next().unwrap().unwrap(), "began");
+    let (holder, running) = hold(&cluster, "lock --ttl=600 job");
     cluster.kill(0).unwrap();
     fs::remove_dir_all(&cluster.member(0).unwrap().data).unwrap();
-    holder.stdin.take().unwrap().write_all(b"\n").unwrap();
+    drop(running);
     // The outage outlasts two attempts at the last check.
     tokio::time::sleep(std::time::Duration::from_millis(4500)).await;
     cluster.start_all().unwrap();
@@ -247,4 +255,33 @@ async fn a_lock_that_a_late_answer_shows_to_be_lost_is_no_success() {
     // On a busy machine, the member may start too late to answer.
     let is_lost = said.contains("the lock was lost") && output.status.code() == Some(1);
     assert!(is_lost || said.contains("another holder may"), "{said}");
+}
+
+#[tokio::test]
+async fn a_command_whose_lock_cannot_be_confirmed_fails() {
+    let options = Options::new(1).flags(["--bcrypt-cost=4"]);
+    let cluster = Cluster::start(options).await.unwrap();
+    for line in [
+        "user add root:pw",
+        "user grant-role root root",
+        "user add app:pw",
+        "role add app",
+        "role grant-permission app readwrite job/ --prefix",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        succeed(&mut aimed_at(&cluster, line));
+    }
+    let (ending, running) = hold(&cluster, "--user=app:pw lock job/ends");
+    let (lasting, _running) = hold(&cluster, "--user=app:pw lock job/lasts");
+    for line in ["user revoke-role app app", "del job/ --prefix"] {
+        succeed(&mut aimed_at(&cluster, &format!("--user=root:pw {line}")));
+    }
+    drop(running);
+    for holder in [ending, lasting] {
+        let output = holder.wait_with_output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains("another holder may have run"), "{said}");
+    }
 }

@@ -183,7 +183,7 @@ fn chain(error: &dyn std::error::Error) -> String {
 pub(crate) fn is_outage(error: &Error) -> bool {
     use ServerErrorKind::{DeadlineExceeded, NoLeader, Timeout};
 
-    if matches!(error, Error::Timeout { source: Some(cause), .. } if is_of_move(cause)) {
+    if is_refused_for_move(error) {
         return false;
     }
     matches!(
@@ -196,6 +196,14 @@ pub(crate) fn is_outage(error: &Error) -> bool {
         error.server_kind(),
         Some(DeadlineExceeded | NoLeader | Timeout)
     )
+}
+
+/// Like [`is_of_move`], also if the client has then looked for another member until its timeout.
+pub(crate) fn is_refused_for_move(error: &Error) -> bool {
+    match error {
+        Error::Timeout { source, .. } => source.as_deref().is_some_and(is_of_move),
+        _ => is_of_move(error),
+    }
 }
 
 /// Whether the phase of a move refused the call. Such a refusal names its cause and the next step.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quoin_client::{Client, Error, ServerErrorKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::failure::{Failure, STATUS_ERROR, is_outage};
+use crate::failure::{Failure, STATUS_ERROR, is_outage, is_refused_for_move};
 use crate::progress::Progress;
 
 /// How long a last call is repeated. Its failure does not undo the work that was done.
@@ -67,17 +67,20 @@ pub(crate) async fn retry<T>(
     call: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Option<Result<T, Error>> {
     let client = client.with_timeout(RETRY_TIME_MAX / 4);
+    let mut refusal = None;
     let answered = async {
         loop {
             match call(&client).await {
-                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
+                // A standby refuses while its primary restarts, and until it is promoted.
+                Err(error) if is_refused_for_move(&error) => refusal = Some(Err(error)),
+                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {}
                 answer => break answer,
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     };
-    tokio::time::timeout(RETRY_TIME_MAX, answered).await.ok()
+    let answer = tokio::time::timeout(RETRY_TIME_MAX, answered).await;
+    answer.ok().or(refusal)
 }
 
 pub(crate) fn canceled() -> Failure {

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use quoin_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quoin_proto::etcdserverpb::response_op::Response;
@@ -19,7 +20,7 @@ use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::mvccpb::event::EventType;
 
 use crate::api::watch::BeforeRead;
-use crate::{Client, Compare, Delete, Error, Get, Put, Txn, Watch};
+use crate::{Client, Compare, Delete, Error, Get, Put, ServerErrorKind, Txn, Watch};
 
 /// A lock in the cluster, wanted on behalf of one lease. [`super::Session::lock`] is the same
 /// lock with the lease, cancellation and release taken care of.
@@ -231,10 +232,18 @@ impl MutexGuard {
             .for_prefix()
     }
 
-    /// Waits until the key is seen to be gone, or to be behind an older one again. A holder that is
-    /// cut off sees nothing, so wait for [`crate::LeaseKeeper::lost`] too. Cancel safe.
+    /// Waits until the key is seen to be gone, or to be behind an older one again, or until the
+    /// user has lacked the permission to read it for 5 s. A holder that is cut off sees nothing, so
+    /// wait for [`crate::LeaseKeeper::lost`] too. Cancel safe.
     pub async fn lost(&self) {
-        while self.watch_key().await.is_err() {
+        let mut denied_since = None;
+        while let Err(error) = self.watch_key(&mut denied_since).await {
+            // A lease without keys needs no permission, so its renewals do not show the loss.
+            if error.server_kind() == Some(ServerErrorKind::PermissionDenied)
+                && denied_since.get_or_insert_with(Instant::now).elapsed() >= DENIAL_MAX
+            {
+                return;
+            }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
@@ -250,14 +259,17 @@ impl MutexGuard {
         }
     }
 
-    async fn watch_key(&self) -> Result<(), Error> {
+    /// Clears `denied_since` once it has read the lock's keys.
+    async fn watch_key(&self, denied_since: &mut Option<Instant>) -> Result<(), Error> {
         let read = self.client.before_read();
         let reply = self.client.get(self.key()).await?;
         let revision = reply.header.map_or(0, |header| header.revision);
         match reply.kvs.first() {
             Some(pair) if pair.create_revision == self.create_revision => {
                 // Only another history has an older key, and each change of history ends the watch.
-                match self.client.get(self.newest_older()).await?.kvs.is_empty() {
+                let older = self.client.get(self.newest_older()).await?;
+                *denied_since = None;
+                match older.kvs.is_empty() {
                     true => wait_for_delete(read, pair, revision + 1).await,
                     false => Ok(()),
                 }
@@ -308,6 +320,9 @@ async fn wait_for_delete(
 
 /// Pause after a call that failed for all its attempts.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// An operator who replaces a role takes its permissions away for a moment.
+const DENIAL_MAX: Duration = Duration::from_secs(5);
 
 /// The lease id as etcd's clients write it in lock keys.
 fn lease_text(lease: i64) -> String {

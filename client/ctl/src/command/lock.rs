@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
-use quoin_client::{Client, Get, LeaseKeeper, Txn};
+use quoin_client::{Client, Error, Get, LeaseKeeper, Txn};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::{self, Patience};
@@ -170,9 +170,9 @@ async fn execute(
             is_held = is_held(client, guard) => is_held,
             () = stop.asked() => return Err(canceled()),
         },
-        false => Some(false),
+        false => Some(Ok(false)),
     };
-    let Some(status) = ended.filter(|_| is_held != Some(false)) else {
+    let Some(status) = ended.filter(|_| !matches!(is_held, Some(Ok(false)))) else {
         let mut failure = expired();
         failure.diagnosis = match family.stop(&mut child).await {
             true => "Cause: the lock was lost while the command ran; the command has ended",
@@ -182,10 +182,20 @@ async fn execute(
             + "\nNext: check its work, because another holder may have run beside it";
         return Err(failure);
     };
-    Ok(Finished {
-        result: result_of(status),
-        is_cut_off: is_held.is_none(),
-    })
+    let is_cut_off = is_held.is_none();
+    let result = is_held
+        .transpose()
+        .map_err(unconfirmed)
+        .and(result_of(status));
+    Ok(Finished { result, is_cut_off })
+}
+
+fn unconfirmed(refusal: Error) -> Failure {
+    let mut failure = Failure::from(refusal);
+    failure.diagnosis = "Cause: the command has ended, but the check of its lock was refused\n\
+                         Next: check its work, because another holder may have run beside it"
+        .to_owned();
+    failure
 }
 
 fn result_of(status: std::io::Result<ExitStatus>) -> Result<(), Failure> {
@@ -211,9 +221,10 @@ async fn explain_signal(mut signals: Stop, command_id: u32) -> Infallible {
 }
 
 /// Whether the lock is still held; `None` if no member answers for as long as a release would wait.
-async fn is_held(client: &Client, guard: &MutexGuard) -> Option<bool> {
+async fn is_held(client: &Client, guard: &MutexGuard) -> Option<Result<bool, Error>> {
     let check = || Txn::new().when(guard.is_held()).when(guard.is_first());
-    let answer = retry(client, async |client| client.txn(check()).await).await?;
-    // The release reports a refusal.
-    Some(answer.map_or(true, |reply| reply.succeeded))
+    retry(client, async |client| {
+        Ok(client.txn(check()).await?.succeeded)
+    })
+    .await
 }
