@@ -31,8 +31,13 @@ impl Usage {
 
     /// Asks the member behind `client` and then all others, and warns of what stays unchecked.
     pub(crate) async fn of_all(client: &Client, limit: Duration) -> Result<Vec<Self>, Error> {
-        let mut usages = vec![Self::ask(client).await?];
-        usages.extend(Self::of_others(client, usages[0].member_id(), limit).await?);
+        let (usages, silent_ids) = Self::survey(client, limit).await?;
+        for id in silent_ids {
+            crate::complain(&format!(
+                "Member {id:x} does not answer at its client URLs, so its quota and its volumes \
+                 are unchecked."
+            ));
+        }
         for usage in usages.iter().filter(|it| it.metrics.0.is_empty()) {
             crate::complain(&format!(
                 "Member {:x} shows no /metrics at its client URLs, so its volumes are unchecked. \
@@ -43,25 +48,22 @@ impl Usage {
         Ok(usages)
     }
 
-    /// Asks all members but `known_id`, and warns of those that do not answer within `limit`.
-    async fn of_others(
+    /// The members' answers, and the ids of those that give none within `limit`.
+    pub(crate) async fn survey(
         client: &Client,
-        known_id: u64,
         limit: Duration,
-    ) -> Result<Vec<Self>, Error> {
+    ) -> Result<(Vec<Self>, Vec<u64>), Error> {
+        let (mut usages, mut silent_ids) = (vec![Self::ask(client).await?], Vec::new());
+        let known_id = usages[0].member_id();
         let is_due = |it: &Member| it.id != known_id && !it.client_urls.is_empty();
         let ask = async |member| Self::ask(&member).await.ok();
-        let mut usages = Vec::new();
         for (id, answer) in one_member::ask_each(client, is_due, limit, ask).await? {
             match answer {
                 Some(usage) if usage.member_id() == id => usages.push(usage),
-                _ => crate::complain(&format!(
-                    "Member {id:x} does not answer at its client URLs, so its quota and its \
-                     volumes are unchecked."
-                )),
+                _ => silent_ids.push(id),
             }
         }
-        Ok(usages)
+        Ok((usages, silent_ids))
     }
 
     pub(crate) fn member_id(&self) -> u64 {

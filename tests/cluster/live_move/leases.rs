@@ -217,3 +217,51 @@ async fn what_has_changed_during_the_wait_for_renewals_stops_the_cut() {
     assert!(status != 0 && is_named, "{output}{errors}");
     ctl(&etcd, "put still open").unwrap();
 }
+
+#[tokio::test]
+async fn a_stream_that_opens_just_before_the_wait_for_renewals_is_an_obstacle() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let id = grant(&quoin, 20);
+    quoin.terminate(0).await.unwrap();
+    // The poll after the hashes leaves the client time to connect.
+    let slow = "move-before-leases=sleep(1500)".to_owned();
+    quoin
+        .start_member_with(0, &[("QUOIN_FAILPOINTS", slow)])
+        .unwrap();
+    ctl(&quoin, "move status --wait").unwrap();
+    let line = format!("--endpoints={} move rehearse", quoin.url(0));
+    let rehearsal = std::thread::spawn(move || finish(&mut command(&line), ""));
+    let hashes = || quoin.logs()[0].1.contains("comparing hashes");
+    let hashed = wait::until_true("the hashes", wait::DEADLINE, hashes);
+    hashed.await.unwrap();
+    let line = format!("--endpoints={} lease keep-alive {id}", etcd.url(0));
+    let mut holder = command(&line).spawn().unwrap();
+    let (status, output, errors) = rehearsal.join().unwrap();
+    holder.kill().and_then(|()| holder.wait()).unwrap();
+    let is_named = output.contains("still has clients");
+    assert!(status == 1 && is_named, "{output}{errors}");
+}
+
+#[tokio::test]
+async fn a_first_lease_that_etcd_grants_just_before_the_fence_makes_the_cut_fall_back() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    quoin.terminate(0).await.unwrap();
+    let slow = "move-before-fence=1*sleep(5000)".to_owned();
+    quoin
+        .start_member_with(0, &[("QUOIN_FAILPOINTS", slow)])
+        .unwrap();
+    ctl(&quoin, "move status --wait").unwrap();
+    let line = format!(
+        "--endpoints={} move cut --yes --max-pause=30s",
+        quoin.url(0)
+    );
+    let cut = std::thread::spawn(move || finish(&mut command(&line), ""));
+    let is_due = || quoin.logs()[0].1.contains("failpoint move-before-fence");
+    let due = wait::until_true("the intent", wait::DEADLINE, is_due);
+    due.await.unwrap();
+    grant(&etcd, 60);
+    let (status, output, errors) = cut.join().unwrap();
+    let is_named = output.contains("has just granted or renewed a lease");
+    assert!(status == 1 && is_named, "{output}{errors}");
+    ctl(&etcd, "put still open").unwrap();
+}

@@ -1,6 +1,6 @@
 //! Measures for how long no other client has granted or renewed a lease at a member of etcd.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
@@ -11,30 +11,35 @@ use super::census::Census;
 pub(crate) struct Lull {
     /// The last two readings. etcd may count a call between its reads of two counters.
     readings: [Census; 2],
-    since: Instant,
+    /// `None` until a stream from before the first reading is ruled out. A client can renew in
+    /// that without raising any counter.
+    pub(crate) since: Option<Instant>,
 }
 
 impl Lull {
-    pub(crate) fn new(first: Census) -> Self {
-        let (readings, since) = ([first; 2], Instant::now());
+    fn new(first: Census) -> Self {
+        let (readings, since) = ([first; 2], None);
         Self { readings, since }
     }
 
-    /// The length up to the reading `next`, which was asked for at `asked`. It is `None`, and the
-    /// lull begins anew, unless `next` rules a client out.
-    pub(crate) fn extend(&mut self, next: Census, asked: Instant) -> Option<Duration> {
+    /// Extends the lull of the member `id`, or takes `next` as its first reading.
+    pub(crate) fn extend_in(lulls: &mut BTreeMap<u64, Self>, id: u64, next: Census) -> bool {
+        lulls.entry(id).or_insert(Self::new(next)).extend(next)
+    }
+
+    /// Whether the reading `next` rules a client out. Otherwise the lull begins anew.
+    fn extend(&mut self, next: Census) -> bool {
         let [earlier, last] = self.readings;
         self.readings = [last, next];
         let has_changed = |count: fn(&Census) -> i64| count(&next) != count(&earlier);
         // No counter has both the method and the client, so a call raises two.
-        if has_changed(|it| it.started_at)
+        let has_ended = has_changed(|it| it.started_at)
             || has_changed(|it| it.foreign_streams) && has_changed(|it| it.begun_renewals)
-            || has_changed(|it| it.foreign_calls) && has_changed(|it| it.begun_grants)
-        {
+            || has_changed(|it| it.foreign_calls) && has_changed(|it| it.begun_grants);
+        if has_ended {
             *self = Self::new(next);
-            return None;
         }
-        Some(asked.saturating_duration_since(self.since))
+        !has_ended
     }
 }
 
@@ -42,8 +47,8 @@ impl Lull {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn only_another_clients_grant_or_renewal_and_a_restart_end_a_lull() {
+    #[test]
+    fn only_another_clients_grant_or_renewal_and_a_restart_end_a_lull() {
         let census = |counts: [i64; 5]| Census {
             foreign_calls: counts[0],
             foreign_streams: counts[1],
@@ -60,12 +65,11 @@ mod tests {
             ("a grant", [1, 0, 0, 1, 0], false),
             ("a restart", [0, 0, 0, 0, 1], false),
         ] {
-            let (mut lull, step) = (Lull::new(Census::default()), Duration::from_secs(7));
-            let later = if goes_on { 2 * step } else { step };
-            for expected in [goes_on.then_some(step), Some(later)] {
-                tokio::time::advance(step).await;
-                let length = lull.extend(census(next), Instant::now());
-                assert_eq!(length, expected, "{what}");
+            let (mut lull, since) = (Lull::new(Census::default()), Some(Instant::now()));
+            lull.since = since;
+            for expected in [goes_on, true] {
+                assert_eq!(lull.extend(census(next)), expected, "{what}");
+                assert_eq!(lull.since, since.filter(|_| goes_on), "{what}");
             }
         }
     }
@@ -77,15 +81,15 @@ mod tests {
             ([(1, 0), (1, 0), (1, 1)], false),
         ] {
             let mut lull = Lull::new(Census::default());
-            let lengths = counts.map(|(foreign_calls, begun_grants)| {
+            let goes_on = counts.map(|(foreign_calls, begun_grants)| {
                 let next = Census {
                     foreign_calls,
                     begun_grants,
                     ..Census::default()
                 };
-                lull.extend(next, Instant::now())
+                lull.extend(next)
             });
-            assert_eq!(lengths.contains(&None), has_ended, "{counts:?}");
+            assert_eq!(goes_on.contains(&false), has_ended, "{counts:?}");
         }
     }
 }

@@ -11,6 +11,7 @@ mod auth;
 pub(crate) mod barrier;
 pub(crate) mod census;
 pub(crate) mod fence;
+pub(crate) mod lookout;
 pub(crate) mod lull;
 mod outliers;
 mod split;

@@ -14,6 +14,7 @@ use crate::source::fence::{self, Fence};
 use crate::source::{
     Connection, Link,
     census::{self, Census},
+    lookout::Voter,
     path,
 };
 
@@ -146,11 +147,7 @@ impl Verb {
         Ok(())
     }
 
-    /// etcd's voters, each with its position in `--follow` if it answers there.
-    pub(super) async fn locate_voters(
-        &self,
-        etcd: &Connection,
-    ) -> Result<Vec<(Member, Option<usize>)>> {
+    pub(super) async fn locate_voters(&self, etcd: &Connection) -> Result<Vec<Voter>> {
         let dialled = self.local.link()?.connect_all().await;
         let positions = BTreeMap::from_iter(dialled.iter().map(|it| (it.member_id, it.position)));
         let locate = |member: Member| {

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
+use quoin_proto::etcdserverpb::AlarmMember;
 use quoin_proto::quoinapipb::{
     MovePhase, MoveStatusResponse, SourceKind, finding::Kind, move_request,
 };
@@ -22,7 +24,7 @@ use crate::error::{Error, Result, within};
 use crate::inbound::{Following, Polls};
 use crate::outbound::{FENCE_UNCONFIRMED, Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
-use crate::source::{Connection, path};
+use crate::source::{Connection, lookout::Lookout, path};
 use crate::status::{LEADERLESS, RECORDING};
 use crate::{member::TICK, member::step, notes::Note, rival};
 
@@ -42,10 +44,10 @@ impl Verb {
         let (before, epoch) = (self.response.clone(), self.local.mark().epoch);
         let mut sessions_count = 1;
         loop {
-            let mut ended = self.rehearse_cut().await;
-            if ended.is_ok() && self.request.verb() == move_request::Verb::Cut && self.may_go_on() {
-                ended = self.cut().await;
-            }
+            let ended = match self.rehearse_cut().await {
+                Ok(lookout) if self.is_cut_due() => self.cut(lookout.as_ref()).await,
+                rehearsed => rehearsed.map(drop),
+            };
             let mark = self.local.mark();
             let is_untouched = mark.epoch == epoch && !mark.is_halted;
             match ended {
@@ -59,7 +61,11 @@ impl Verb {
         }
     }
 
-    async fn rehearse_cut(&mut self) -> Result<()> {
+    fn is_cut_due(&self) -> bool {
+        self.request.verb() == move_request::Verb::Cut && self.may_go_on()
+    }
+
+    async fn rehearse_cut(&mut self) -> Result<Option<Lookout>> {
         let following = self.following().await?;
         let Following {
             session, source, ..
@@ -82,15 +88,15 @@ impl Verb {
         // These can take so long that the findings above are outdated. The first ends the session.
         let began = Instant::now();
         self.check_hashes().await?;
-        if source.is_etcd() {
-            self.check_stragglers().await?;
-        }
-        let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
-        if is_cut && began.elapsed() > TICK / 2 {
+        let lookout = match source.is_etcd() {
+            true => self.check_stragglers().await?,
+            false => None,
+        };
+        if self.is_cut_due() && began.elapsed() > TICK / 2 {
             let following = self.following().await?;
             self.check_present(&following).await?;
         }
-        Ok(())
+        Ok(lookout)
     }
 
     /// The checks that are short, and whose subjects can change at any time.
@@ -128,7 +134,7 @@ impl Verb {
 
     /// The leader's next session may watch another member. Its stream would pass for a client
     /// there, and a client's at the first member for the leader's.
-    async fn check_clients_beside(&mut self, following: &Following) -> Result<()> {
+    pub(super) async fn check_clients_beside(&mut self, following: &Following) -> Result<()> {
         let etcd = &following.source;
         self.check_clients(etcd, Some(etcd.member_id)).await?;
         match following.session.ended.is_cancelled() {
@@ -212,19 +218,19 @@ impl Verb {
         members.iter().any(|it| it.client_urls.contains(url))
     }
 
-    async fn cut(&mut self) -> Result<()> {
+    async fn cut(&mut self, lookout: Option<&Lookout>) -> Result<()> {
         // A standby on an old volume reuses epochs, so its source takes the request for a late
         // one, and stays open. Each attempt raises the epoch.
         for _ in 1..ATTEMPTS_MAX {
-            match self.attempt_cut().await {
+            match self.attempt_cut(lookout).await {
                 Err(Error::Ignored) => {}
                 ended => return ended,
             }
         }
-        self.attempt_cut().await
+        self.attempt_cut(lookout).await
     }
 
-    async fn attempt_cut(&mut self) -> Result<()> {
+    async fn attempt_cut(&mut self, lookout: Option<&Lookout>) -> Result<()> {
         let following = self.following().await?;
         let session = &following.session;
         let _activity = session.begin("cutting");
@@ -255,7 +261,9 @@ impl Verb {
         .await;
         let (began, _ends) = (Instant::now(), session.ended.drop_guard_ref());
         let epoch = session.mark().epoch;
-        let opened = self.fence_and_open(&following, polls.as_deref_mut()).await;
+        let opened = self
+            .fence_and_open(&following, polls.as_deref_mut(), lookout)
+            .await;
         self.set_pause(began.elapsed());
         if let Err(error) = opened {
             self.conclude(session).await?;
@@ -305,7 +313,12 @@ impl Verb {
         Ok(())
     }
 
-    async fn fence_and_open(&self, following: &Following, polls: Option<&mut Polls>) -> Result<()> {
+    async fn fence_and_open(
+        &self,
+        following: &Following,
+        polls: Option<&mut Polls>,
+        lookout: Option<&Lookout>,
+    ) -> Result<()> {
         let session = &following.session;
         let _held = following.leases.hold().await;
         session.commit(MoveStep::Cut(())).await?;
@@ -315,7 +328,7 @@ impl Verb {
             })
             .await;
             match polls {
-                Some(polls) => drain_etcd(following, polls).await,
+                Some(polls) => fence_and_drain_etcd(following, polls, lookout).await,
                 None => drain_quoin(following).await,
             }
         };
@@ -392,14 +405,32 @@ async fn dry_run(following: &Following) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
+async fn fence_and_drain_etcd(
+    following: &Following,
+    polls: &mut Polls,
+    lookout: Option<&Lookout>,
+) -> Result<Opening> {
+    let session = &following.session;
+    let raised = Fence::of(&session.mark()).raise(&following.source).await?;
+    let confirmed = async {
+        match lookout {
+            Some(lookout) => lookout.clone().confirm(session.link()?).await,
+            None => Ok(()),
+        }
+    };
+    Ok(try_join(drain_etcd(following, polls, raised), confirmed)
+        .await?
+        .0)
+}
+
 async fn drain_etcd(
     Following {
         session, source, ..
     }: &Following,
     polls: &mut Polls,
+    raised: AlarmMember,
 ) -> Result<Opening> {
     let fence = Fence::of(&session.mark());
-    let raised = fence.raise(source).await?;
     before_drain().await;
     // etcd 3.4 answers an alarm without a revision.
     let revision = source.revision().await?;

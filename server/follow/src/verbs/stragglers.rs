@@ -11,74 +11,94 @@ use tokio::time::{Instant, sleep};
 use super::{checks::name_of, verb::Verb};
 use crate::error::Result;
 use crate::member::TICK;
-use crate::source::{census::Census, lull::Lull};
+use crate::source::lookout::{Lookout, Voter};
+use crate::source::lull::Lull;
 
 /// The TTL of a session of etcd's Go client. Leases of an hour are common, and nobody renews those.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAITING: &str = "looking for renewals at etcd";
 
 impl Verb {
     /// Waits until no other client has granted or renewed a lease for the longest TTL. The time
-    /// since an earlier look of this member counts.
-    pub(super) async fn check_stragglers(&mut self) -> Result<()> {
+    /// since an earlier look of this member counts. Returns what the cut needs to go on looking.
+    pub(super) async fn check_stragglers(&mut self) -> Result<Option<Lookout>> {
         if self.request.force || !self.may_go_on() {
-            return Ok(());
+            return Ok(None);
         }
         let (local, following) = (self.local.clone(), self.following().await?);
-        // etcd's watch does not show a grant, so this cluster may lack the newest lease.
+        let mut lookout = Lookout::new(self.locate_voters(&following.source).await?);
+        let mut asked = Instant::now();
+        self.extend_lulls(&mut lookout).await?;
+        // The last reading is a part of the pause, beside the drain.
+        if asked.elapsed() > Duration::from_micros(self.response.pause_micros) {
+            self.estimate_pause(asked.elapsed());
+        }
+        // The counters show every later grant, and etcd's list the earlier ones.
         if let Some(polls) = &following.polls {
             polls.lock().await.sync(false).await?;
         }
-        let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
-        let ttl = Duration::from_secs(ttl.unsigned_abs());
-        if ttl.is_zero() {
-            return Ok(());
-        }
-        let members = self.locate_voters(&following.source).await?;
         drop(following);
-        let (link, activity) = (local.link()?, local.begin("looking for renewals at etcd"));
-        // Only a call during this look refuses the cut. An earlier client may have been moved.
-        let mut present = BTreeMap::new();
-        loop {
-            let mut quiet = Duration::MAX;
-            for (member, position) in &members {
-                let (name, asked) = (name_of(member), Instant::now());
-                let Some(position) = *position else {
-                    self.note_unlisted(&name);
-                    return Ok(());
-                };
-                let census = match Census::take(link, position).await {
-                    Ok(census) => census,
-                    Err(error) => {
-                        self.note_unread(&name, &error);
-                        return Ok(());
-                    }
-                };
-                let extend = |lulls: &mut BTreeMap<u64, Lull>| {
-                    let lull = lulls.entry(member.id).or_insert(Lull::new(census));
-                    lull.extend(census, asked)
-                };
-                quiet = quiet.min(extend(&mut local.lulls.lock()).unwrap_or_default());
-                if extend(&mut present).is_none() {
-                    // The client may go on renewing in its stream, which no counter shows.
-                    local.lulls.lock().remove(&member.id);
-                    let text = format!(
-                        "{name} still has clients: one may keep a lease there, and would not learn \
-                         that it has expired here; point it at this cluster, or repeat the command \
-                         if that was etcdctl, as in a health probe"
-                    );
-                    self.note(Kind::Obstacle, text);
-                    return Ok(());
+        let ttl = local.lease_ttls().into_values().max().unwrap_or(0);
+        let (ttl, mut activity) = (Duration::from_secs(ttl.unsigned_abs()), None);
+        while !ttl.is_zero() && self.may_go_on() {
+            let quiet = shortest(&local.lulls.lock(), &lookout.voters, asked);
+            match quiet.map(|quiet| (quiet, ttl.min(WAIT_MAX).saturating_sub(quiet))) {
+                Some((quiet, Duration::ZERO)) => {
+                    self.note_lull(quiet, ttl);
+                    break;
+                }
+                Some((_, rest)) => {
+                    let shown = activity.get_or_insert_with(|| local.begin(WAITING));
+                    shown.set(format!("{WAITING}, {} s more", rest.as_secs() + 1));
+                    sleep(rest.min(TICK)).await;
+                }
+                None => {
+                    activity = None;
+                    self.begin_lulls(&lookout.voters).await?;
                 }
             }
-            let rest = ttl.min(WAIT_MAX).saturating_sub(quiet);
-            if rest.is_zero() {
-                self.note_lull(quiet, ttl);
-                return Ok(());
-            }
-            let seconds = rest.as_secs() + 1;
-            activity.set(format!("looking for renewals at etcd, {seconds} s more"));
-            sleep(rest.min(TICK)).await;
+            asked = Instant::now();
+            self.extend_lulls(&mut lookout).await?;
         }
+        Ok(Some(lookout))
+    }
+
+    /// Reads each voter's counters for this member's lulls, and notes what `lookout` finds.
+    async fn extend_lulls(&mut self, lookout: &mut Lookout) -> Result<()> {
+        let local = self.local.clone();
+        let readings = lookout.read(local.link()?).await;
+        for ((reading, is_quiet), (member, _)) in readings.into_iter().zip(&lookout.voters) {
+            let name = name_of(member);
+            match reading {
+                None => self.note_unlisted(&name),
+                Some(Err(error)) => self.note_unread(&name, &error),
+                Some(Ok(census)) => {
+                    Lull::extend_in(&mut local.lulls.lock(), member.id, census);
+                    if !is_quiet {
+                        let text = format!(
+                            "{name} still has clients: one may keep a lease there, and would not \
+                             learn that it has expired here; point it at this cluster, or repeat \
+                             the command if that was etcdctl, as in a health probe"
+                        );
+                        self.note(Kind::Obstacle, text);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rules out streams from before the first readings. The counters show later ones.
+    async fn begin_lulls(&mut self, voters: &[Voter]) -> Result<()> {
+        let following = self.following().await?;
+        self.check_clients_beside(&following).await?;
+        let mut lulls = self.local.lulls.lock();
+        for (member, _) in voters.iter().filter(|_| self.may_go_on()) {
+            if let Some(lull) = lulls.get_mut(&member.id) {
+                lull.since.get_or_insert_with(Instant::now);
+            }
+        }
+        Ok(())
     }
 
     fn note_lull(&mut self, quiet: Duration, ttl: Duration) {
@@ -93,4 +113,11 @@ impl Verb {
         );
         self.note(Kind::Warning, text);
     }
+}
+
+/// The shortest of the voters' lulls up to `end`; `None` unless all have begun.
+fn shortest(lulls: &BTreeMap<u64, Lull>, voters: &[Voter], end: Instant) -> Option<Duration> {
+    voters.iter().try_fold(Duration::MAX, |least, (it, _)| {
+        Some(least.min(end.saturating_duration_since(lulls.get(&it.id)?.since?)))
+    })
 }

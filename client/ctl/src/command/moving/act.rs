@@ -89,7 +89,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let mut stop = Stop::new()?;
     let mut reply = tokio::select! {
-        reply = send(&client, request, replicates) => reply?,
+        reply = act(&client, request, replicates, &status) => reply?,
         () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
     };
     if reply.is_done && !is_json {
@@ -109,12 +109,75 @@ async fn obstacles(
 ) -> Vec<Finding> {
     match (request.verb(), status.phase()) {
         _ if request.force => Vec::new(),
-        (Verb::Cut | Verb::Rehearse, MovePhase::Following) => members::obstacles(client).await,
+        _ if checks_members(request, status) => members::obstacles(client).await,
         (Verb::Back | Verb::Rehearse, MovePhase::Open) if status.way_back_until != 0 => {
             Vec::from_iter(hashes::obstacle(client).await)
         }
         _ => Vec::new(),
     }
+}
+
+fn checks_members(request: MoveRequest, status: &MoveStatusResponse) -> bool {
+    let is_cut = matches!(request.verb(), Verb::Cut | Verb::Rehearse);
+    is_cut && !request.force && status.phase() == MovePhase::Following
+}
+
+/// Sends the verb. For a cut or its rehearsal, checks the members until the leader is done.
+async fn act(
+    client: &Client,
+    request: MoveRequest,
+    replicates: bool,
+    status: &MoveStatusResponse,
+) -> Result<MoveResponse, Failure> {
+    if !checks_members(request, status) {
+        return send(client, request, replicates).await;
+    }
+    let with = |mut reply: MoveResponse, obstacles: Vec<Finding>| {
+        reply.is_done &= obstacles.is_empty();
+        reply.findings.extend(obstacles);
+        reply
+    };
+    if request.verb() == Verb::Rehearse {
+        let reply = send(client, request, replicates).await?;
+        return Ok(with(reply, members::recheck(client).await));
+    }
+    // The operator may have read the preview for a long time.
+    let obstacles = members::recheck(client).await;
+    if !obstacles.is_empty() {
+        let status = status::ask(client).await.ok();
+        return Ok(with(
+            MoveResponse {
+                status,
+                ..MoveResponse::default()
+            },
+            obstacles,
+        ));
+    }
+    let mut cut = std::pin::pin!(send(client, request, replicates));
+    let obstacles = tokio::select! {
+        reply = &mut cut => return reply,
+        obstacles = members::next_obstacles(client) => obstacles,
+    };
+    let abort = async {
+        // From the intent on, the cut is over within --max-pause.
+        let status = status::ask(client).await.ok();
+        if status.is_none_or(|it| it.phase() == MovePhase::Following) {
+            let verb = Verb::Abort.into();
+            let reply = client
+                .move_act(MoveRequest {
+                    verb,
+                    ..MoveRequest::default()
+                })
+                .await;
+            return reply.ok().and_then(|it| it.status);
+        }
+        None
+    };
+    let (reply, settled) = tokio::join!(cut, abort);
+    let mut reply = reply?;
+    reply.findings.extend(obstacles);
+    reply.status = settled.or(reply.status);
+    Ok(reply)
 }
 
 /// Fails with `obstacles`, beside what a rehearsal finds.

@@ -15,6 +15,7 @@ use crate::usage::Usage;
 const QUOTA_PERCENT_MAX: i64 = 90;
 /// A member that is down must not hold up a cutover or a rollback for longer.
 pub(super) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Warns if no member is checked.
 pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
@@ -25,10 +26,31 @@ pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
             "The members' quotas and volumes are unchecked: {reason}"
         ));
     }
-    Vec::from_iter(members.into_iter().flatten().filter_map(|member| {
+    findings(&members.unwrap_or_default())
+}
+
+/// Repeats [`obstacles`] without its warnings.
+pub(super) async fn recheck(client: &Client) -> Vec<Finding> {
+    let members = Usage::survey(client, MEMBER_TIMEOUT).await;
+    findings(&members.unwrap_or_default().0)
+}
+
+/// Waits for obstacles. The leader's checks can take minutes, in which a volume may fill.
+pub(super) async fn next_obstacles(client: &Client) -> Vec<Finding> {
+    loop {
+        tokio::time::sleep(RECHECK_PAUSE).await;
+        let found = recheck(client).await;
+        if !found.is_empty() {
+            return found;
+        }
+    }
+}
+
+fn findings(members: &[Usage]) -> Vec<Finding> {
+    Vec::from_iter(members.iter().filter_map(|member| {
         Some(Finding {
             kind: Kind::Obstacle.into(),
-            text: format!("member {:x} {}", member.member_id(), obstacle(&member)?),
+            text: format!("member {:x} {}", member.member_id(), obstacle(member)?),
         })
     }))
 }
