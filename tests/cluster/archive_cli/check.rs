@@ -73,17 +73,30 @@ async fn verify_names_a_damaged_record_of_ownership() {
 }
 
 #[tokio::test]
-async fn verify_fails_without_a_base_although_the_head_expects_none() {
-    let mut site = production().await;
-    site.cluster.kill_all().unwrap();
-    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
-    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
-    let timeline = quoin_archive::Timeline::all(&storage).unwrap().remove(0);
-    let mut head = timeline.head().unwrap().unwrap();
-    (head.start, head.end) = (None, None);
-    timeline.write_head(&head).unwrap();
-    fs::remove_dir_all(site.head().with_file_name("base")).unwrap();
-    site.says("archive verify archive", 1, "it has no base");
+async fn verify_fails_without_an_owners_base_although_the_head_expects_none() {
+    for (owners_count, place, has_record) in [(1, 0, true), (2, 0, true), (2, 1, false)] {
+        let mut site = production().await;
+        if owners_count == 2 {
+            site.lose_disk();
+            site.cluster.wait_ready().await.unwrap();
+            wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+            site.write(&["put who restored"]).await;
+        }
+        site.cluster.kill_all().unwrap();
+        let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
+        let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+        let timeline = quoin_archive::Timeline::all(&storage)
+            .unwrap()
+            .remove(place);
+        let mut head = timeline.head().unwrap().unwrap();
+        (head.start, head.end) = (None, None);
+        timeline.write_head(&head).unwrap();
+        fs::remove_dir_all(site.path(&format!("archive/{}/base", timeline.id()))).unwrap();
+        if !has_record {
+            fs::remove_file(site.path("archive/owner.json")).unwrap();
+        }
+        site.says("archive verify archive", 1, "the base at revision");
+    }
 }
 
 #[tokio::test]

@@ -69,6 +69,8 @@ pub struct Catalog {
     /// The missing record of a later epoch whose objects pass the end, and may be this history's.
     lost_epoch: Option<String>,
     outlived: Outlived,
+    /// The owner's record begins with it.
+    is_first_owner: bool,
 }
 
 /// An unbroken range: every position from `first.to` to `last.to` has a base and segments.
@@ -102,6 +104,9 @@ impl Catalog {
         };
         let catalogs = owner.all_timelines(storage)?.into_iter().map(read);
         let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
+        for catalog in &mut catalogs {
+            catalog.is_first_owner = owner.line.first().is_some_and(|id| id == catalog.id());
+        }
         catalogs.retain(|it| {
             it.end() > Position::default() && !it.awaits_first_base()
                 || claimants.contains(&Some(it.timeline.id()))
@@ -186,6 +191,7 @@ impl Catalog {
             forked_after: None,
             unreadable: None,
             lost_epoch: None,
+            is_first_owner: false,
         })
     }
 
@@ -430,7 +436,10 @@ impl Catalog {
     }
 
     fn awaits_first_base(&self) -> bool {
-        self.bases.is_empty() && self.head.as_ref().is_some_and(|head| head.end.is_none())
+        // An owner has had a base, so its head is an outdated one.
+        let has_owned = self.is_first_owner || !self.outlived.is_empty();
+        let is_expected = self.head.as_ref().is_some_and(|head| head.end.is_none());
+        self.bases.is_empty() && is_expected && !has_owned
     }
 
     pub(super) fn missing_start(&self) -> Option<Fault> {
