@@ -22,7 +22,10 @@ use quoin_state::auth::AuthStore;
 use super::{data_access, root_user};
 use crate::service::Context;
 
-const INTERVAL: Duration = Duration::from_secs(10);
+/// Before the first check, and between two. The start has just used the files.
+const FILE_PAUSES: [Duration; 2] = [Duration::from_secs(10); 2];
+/// The start has not checked the flags, and a rolling restart asks for the status at once.
+const FLAG_PAUSES: [Duration; 2] = [Duration::ZERO, Duration::from_secs(1)];
 /// With the interval, this stays within the 30 s after which an operator may trust the status.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 const UNUSABLE: &str = "a file for the next start is unusable; fix it before a restart";
@@ -31,7 +34,7 @@ const UNUSABLE: &str = "a file for the next start is unusable; fix it before a r
 pub(super) fn spawn_checks(config: &Arc<ServerConfig>, context: &Context) {
     let (member, log) = (config.member_directory(), config.wal_directory.clone());
     let check = move || data_access::check(&member, &log);
-    repeat(context, "data-dir", UNUSABLE, check);
+    repeat(context, "data-dir", UNUSABLE, FILE_PAUSES, check);
     let (own, file) = (Arc::clone(config), &config.extended().root_password_file);
     let load = move || root_user::password(&own).map(drop);
     spawn(
@@ -77,7 +80,7 @@ fn check_flags(config: &Arc<ServerConfig>, context: &Context) {
         };
         let warning = "the next start would remove the other members, and lose the writes that \
                        only they have; restart this member without --force-new-cluster";
-        repeat(context, "force-new-cluster", warning, check);
+        repeat(context, "force-new-cluster", warning, FLAG_PAUSES, check);
     }
     if config.extended().manages_membership && !config.discovers() {
         let (own, node, id) = (
@@ -95,7 +98,7 @@ fn check_flags(config: &Arc<ServerConfig>, context: &Context) {
             check_own_entry(&own, member).map_err(io::Error::other)
         };
         let warning = "this member could not replace a lost disk; correct --initial-cluster";
-        repeat(context, "initial-cluster", warning, check);
+        repeat(context, "initial-cluster", warning, FLAG_PAUSES, check);
     }
 }
 
@@ -154,13 +157,14 @@ fn spawn<E: std::error::Error + Send + 'static>(
     if files.iter().all(Option::is_none) || files.iter().flatten().any(is_pipe) {
         return;
     }
-    repeat(context, flag, UNUSABLE, load);
+    repeat(context, flag, UNUSABLE, FILE_PAUSES, load);
 }
 
 fn repeat<E: std::error::Error + Send + 'static>(
     context: &Context,
     flag: &'static str,
     warning: &'static str,
+    [delay, interval]: [Duration; 2],
     load: impl Fn() -> Result<(), E> + Clone + Send + 'static,
 ) {
     let is_failing = Arc::new(AtomicBool::new(false));
@@ -173,8 +177,8 @@ fn repeat<E: std::error::Error + Send + 'static>(
         move || f64::from(exported.load(Ordering::Relaxed)),
     );
     let checks = async move {
-        loop {
-            tokio::time::sleep(INTERVAL).await;
+        for pause in std::iter::once(delay).chain(std::iter::repeat(interval)) {
+            tokio::time::sleep(pause).await;
             let Ok(loaded) = checked(flag, blocking::spawn(load.clone()), || {
                 is_failing.store(true, Ordering::Relaxed)
             })
