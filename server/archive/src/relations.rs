@@ -198,6 +198,24 @@ impl Timeline {
         last_of_site(self.storage(), site)
     }
 
+    /// Whether this timeline is the last one of any site.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[doc(hidden)]
+    pub fn has_site(&self) -> Result<bool, Error> {
+        let mut sites = Vec::new();
+        let mut visit = |name: &str, _| sites.extend(site_of(name));
+        let listed = self.storage().list("", ("site-", "site."), &mut visit);
+        listed.map_err(Error::storage("list", "the archive"))?;
+        for site in sites {
+            if self.last_of_site(site)?.as_deref() == Some(self.id()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Makes this timeline the last one of `site`.
     ///
     /// # Errors
@@ -335,6 +353,11 @@ pub fn last_of_site(storage: &dyn Storage, site: u64) -> Result<Option<String>, 
 /// The name of the object behind [`Timeline::last_of_site`].
 pub fn site_document(site: u64) -> String {
     format!("site-{site:016x}.json")
+}
+
+fn site_of(document: &str) -> Option<u64> {
+    let digits = document.strip_prefix("site-")?.strip_suffix(".json")?;
+    u64::from_str_radix(digits, 16).ok()
 }
 
 #[cfg(test)]

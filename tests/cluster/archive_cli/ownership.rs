@@ -162,6 +162,27 @@ async fn hosts_that_have_lost_the_archive_to_others_wait_without_the_record_of_t
 }
 
 #[tokio::test]
+async fn an_unattended_restore_waits_for_an_operators_claim_to_be_withdrawn() {
+    let mut site = production().await;
+    let ids = site.wait_roles(&["owner"]).await;
+    site.cluster.kill_all().unwrap();
+    let heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    site.lose_disk();
+    site.wait_logged("a restore with --take-over has claimed")
+        .await;
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
 async fn a_live_owner_contests_the_unattended_restore_of_a_copy() {
     let mut site = production().await;
     site.cluster.kill_all().unwrap();

@@ -74,6 +74,8 @@ pub struct History {
     pub newest: Catalog,
     /// The highest revision of any timeline, also of one that has no base yet.
     last_revision: i64,
+    /// Empty if `owner.json` is lost.
+    record: Owner,
 }
 
 impl History {
@@ -118,6 +120,7 @@ impl History {
                 storage,
                 newest,
                 last_revision,
+                record: owner,
             })),
             Err(ArchiveError::Empty) if last_start > 1 => Err(FoundingError::NoBase(last_start)),
             Err(ArchiveError::Empty) => Ok(None),
@@ -198,13 +201,24 @@ impl History {
             lasts.clear();
         }
         let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
+        // Either record of a take-over may be lost, or not yet written.
+        let is_elsewhere = !lasts.is_empty() && owner.has_site()?;
+        let formers = self.record.line.split_last().map_or(&[][..], |it| it.1);
         for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
-            if last.is_superseded()? || may_be_standby(&last)? || may_have_owned(&last)? {
+            let has_left = is_elsewhere || formers.contains(&id);
+            if has_left || last.is_superseded()? || may_be_standby(&last)? {
                 objects.extend(sites.into_iter().map(site_document));
             }
         }
         Ok(objects)
+    }
+
+    /// Whether an operator has restored a cluster with `--take-over`, which has no base yet.
+    #[doc(hidden)]
+    pub fn is_claimed(&self) -> bool {
+        let heir = self.record.heir.as_ref();
+        heir.is_some_and(|it| !it.is_presumed && it.timeline.as_deref() != Some(self.newest.id()))
     }
 
     /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.
@@ -239,15 +253,4 @@ impl History {
 /// Whether the cluster has been a standby, or an operator has deleted the folder that would tell.
 fn may_be_standby(timeline: &Timeline) -> Result<bool, quoin_archive::Error> {
     Ok(timeline.followed()?.is_some_and(|it| it.until.is_some()) || timeline.head()?.is_none())
-}
-
-/// Whether `timeline`, which is not the owner, may have been one. Blocks.
-fn may_have_owned(timeline: &Timeline) -> Result<bool, quoin_archive::Error> {
-    let (id, owner) = (timeline.id(), Owner::read(timeline.storage())?);
-    let line = owner.unwrap_or_default().line;
-    // The line forgets owners if `owner.json` is lost, or if an operator goes back to a former one.
-    // But each owner after the first has recorded the ends of the others.
-    Ok(line.first().is_none_or(|first| id < first.as_str())
-        || line.iter().any(|it| it == id)
-        || !timeline.outlived()?.is_empty())
 }

@@ -76,6 +76,13 @@ fn check_other_side(
     is_own: bool,
     history: &History,
 ) -> Result<(), String> {
+    if is_own && history.is_claimed() {
+        return Err(format!(
+            "a restore with --take-over has claimed {url}, and that cluster may take writes; if it \
+             is discarded, run `quoinctl archive take-over URL --timeline={}`",
+            history.newest.id()
+        ));
+    }
     let sites = super::restore_flags::sites(config);
     let superseded = history.superseded(if is_own { &sites } else { &[] });
     let superseded = superseded.map_err(|error| failure(url, &error.into()))?;
