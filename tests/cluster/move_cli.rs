@@ -484,5 +484,9 @@ async fn a_follower_that_is_over_its_quota_stands_in_the_way_of_a_cutover() {
     for line in ["move rehearse", "move cut --yes"] {
         says(&standby, line, 1, &["% of its quota"]);
     }
+    says(&standby, "move status", 0, &["% of its quota"]);
+    let wait = "move status --wait --problem-timeout=1s";
+    says(&standby, wait, 1, &["% of its quota"]);
+    says(&standby, "move promote --yes", 1, &["Warning: member"]);
     says(&standby, "move cut --yes --force", 0, &[]);
 }

@@ -29,41 +29,34 @@ impl Usage {
         Ok(Self { status, metrics })
     }
 
-    /// Asks the member behind `client` and then all others, and warns of what stays unchecked.
-    pub(crate) async fn of_all(client: &Client, limit: Duration) -> Result<Vec<Self>, Error> {
-        let (usages, silent_ids) = Self::survey(client, limit).await?;
-        for id in silent_ids {
-            crate::complain(&format!(
-                "Member {id:x} does not answer at its client URLs, so its quota and its volumes \
-                 are unchecked."
-            ));
-        }
-        for usage in usages.iter().filter(|it| it.metrics.0.is_empty()) {
-            crate::complain(&format!(
-                "Member {:x} shows no /metrics at its client URLs, so its volumes are unchecked. \
-                 `quoinctl status` checks them with --metrics-endpoints.",
-                usage.member_id()
-            ));
-        }
-        Ok(usages)
-    }
-
-    /// The members' answers, and the ids of those that give none within `limit`.
-    pub(crate) async fn survey(
+    /// Asks the member behind `client` and then all others, each within `limit`. Passes a sentence
+    /// to `warn` for what stays unchecked.
+    pub(crate) async fn of_all(
         client: &Client,
         limit: Duration,
-    ) -> Result<(Vec<Self>, Vec<u64>), Error> {
-        let (mut usages, mut silent_ids) = (vec![Self::ask(client).await?], Vec::new());
+        mut warn: impl FnMut(&str),
+    ) -> Result<Vec<Self>, Error> {
+        let mut usages = vec![Self::ask(client).await?];
         let known_id = usages[0].member_id();
         let is_due = |it: &Member| it.id != known_id && !it.client_urls.is_empty();
         let ask = async |member| Self::ask(&member).await.ok();
         for (id, answer) in one_member::ask_each(client, is_due, limit, ask).await? {
             match answer {
                 Some(usage) if usage.member_id() == id => usages.push(usage),
-                _ => silent_ids.push(id),
+                _ => warn(&format!(
+                    "Member {id:x} does not answer at its client URLs, so its quota and its \
+                     volumes are unchecked."
+                )),
             }
         }
-        Ok((usages, silent_ids))
+        for usage in usages.iter().filter(|it| it.metrics.0.is_empty()) {
+            warn(&format!(
+                "Member {:x} shows no /metrics at its client URLs, so its volumes are unchecked. \
+                 `quoinctl status` checks them with --metrics-endpoints.",
+                usage.member_id()
+            ));
+        }
+        Ok(usages)
     }
 
     pub(crate) fn member_id(&self) -> u64 {

@@ -202,20 +202,22 @@ async fn a_client_that_renews_at_etcd_now_and_then_stops_the_cut_until_it_has_mo
 
 #[tokio::test]
 async fn what_has_changed_during_the_wait_for_renewals_stops_the_cut() {
-    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
-    let options = Options::new(1).flags(["--quota-backend-bytes=2000000"]);
-    let quoin = start_follower(options, &etcd.urls()).await.unwrap();
-    grant(&quoin, 20);
-    let line = format!("--endpoints={} move cut --yes", quoin.url(0));
-    let cut = std::thread::spawn(move || finish(&mut command(&line), ""));
-    let waits = || quoin.logs()[0].1.contains("looking for renewals");
-    let waited = wait::until_true("the wait", wait::DEADLINE, waits);
-    waited.await.unwrap();
-    fill(&quoin, "large", 19).await;
-    let (status, output, errors) = cut.join().unwrap();
-    let is_named = output.contains("bytes of its quota of 2000000");
-    assert!(status != 0 && is_named, "{output}{errors}");
-    ctl(&etcd, "put still open").unwrap();
+    for verb in ["cut --yes", "rehearse"] {
+        let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+        let options = Options::new(1).flags(["--quota-backend-bytes=2000000"]);
+        let quoin = start_follower(options, &etcd.urls()).await.unwrap();
+        grant(&quoin, 20);
+        let line = format!("--endpoints={} move {verb}", quoin.url(0));
+        let cut = std::thread::spawn(move || finish(&mut command(&line), ""));
+        let waits = || quoin.logs()[0].1.contains("looking for renewals");
+        let waited = wait::until_true("the wait", wait::DEADLINE, waits);
+        waited.await.unwrap();
+        fill(&quoin, "large", 19).await;
+        let (status, output, errors) = cut.join().unwrap();
+        let is_named = output.contains("bytes of its quota of 2000000");
+        assert!(status != 0 && is_named, "{output}{errors}");
+        ctl(&etcd, "put still open").unwrap();
+    }
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ impl Verb {
             true => self.check_stragglers().await?,
             false => None,
         };
-        if self.is_cut_due() && began.elapsed() > TICK / 2 {
+        if self.may_go_on() && began.elapsed() > TICK / 2 {
             let following = self.following().await?;
             self.check_present(&following).await?;
         }

@@ -11,7 +11,7 @@ use quoin_client::proto::reason::UNFENCED;
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::status::{self, Monitor, POLL_PAUSE};
-use super::{hashes, members, report};
+use super::{hashes, members::Members, report};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
@@ -32,7 +32,8 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let client = connect::client(flags, Patience::Short).await?;
     let status = status::ask(&client).await?;
-    let obstacles = obstacles(&client, request, &status).await;
+    let mut members = Members::of(&client);
+    let obstacles = obstacles(&client, &mut members, request, &status).await;
     if !obstacles.is_empty() {
         return refuse(&client, request, replicates, &obstacles, is_json).await;
     }
@@ -66,7 +67,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     };
     let mut shown = Vec::new();
     if let Some(preview) = preview {
-        let reply = send(&client, preview, replicates).await?;
+        let reply = send_preview(&client, &mut members, preview, replicates).await?;
         let stops = |kind| kind == Kind::Failure || kind == Kind::Obstacle && !request.force;
         if reply.findings.iter().any(|finding| stops(finding.kind())) {
             return conclude(is_json, preview.verb(), &reply);
@@ -89,32 +90,57 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let mut stop = Stop::new()?;
     let mut reply = tokio::select! {
-        reply = act(&client, request, replicates, &status) => reply?,
+        reply = act(&client, members, request, replicates, &status) => reply?,
         () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
     };
     if reply.is_done && !is_json {
-        // The age of a standby's copy has grown since the preview, which is no news.
-        let gist = |text: &str| text.split("last seen current").next().map(str::to_owned);
-        let shown = Vec::from_iter(shown.iter().map(|it| (it.kind, gist(&it.text))));
-        (reply.findings).retain(|it| !shown.contains(&(it.kind, gist(&it.text))));
+        leave_out(&mut reply.findings, &shown);
     }
     conclude(is_json, verb, &reply)
+}
+
+fn leave_out(findings: &mut Vec<Finding>, shown: &[Finding]) {
+    // The age of a standby's copy has grown since the preview, which is no news.
+    let gist = |text: &str| text.split("last seen current").next().map(str::to_owned);
+    let shown = Vec::from_iter(shown.iter().map(|it| (it.kind, gist(&it.text))));
+    findings.retain(|it| !shown.contains(&(it.kind, gist(&it.text))));
 }
 
 /// What the leader cannot find by itself.
 async fn obstacles(
     client: &Client,
+    members: &mut Members<'_>,
     request: MoveRequest,
     status: &MoveStatusResponse,
 ) -> Vec<Finding> {
     match (request.verb(), status.phase()) {
         _ if request.force => Vec::new(),
-        _ if checks_members(request, status) => members::obstacles(client).await,
+        _ if checks_members(request, status) => members.obstacles().await,
         (Verb::Back | Verb::Rehearse, MovePhase::Open) if status.way_back_until != 0 => {
             Vec::from_iter(hashes::obstacle(client).await)
         }
         _ => Vec::new(),
     }
+}
+
+/// A member's obstacle does not stop a promotion, as the leader's own does not.
+async fn send_preview(
+    client: &Client,
+    members: &mut Members<'_>,
+    preview: MoveRequest,
+    replicates: bool,
+) -> Result<MoveResponse, Failure> {
+    let sent = send(client, preview, replicates);
+    if preview.verb() != Verb::Promote {
+        return sent.await;
+    }
+    let (reply, mut warnings) = tokio::join!(sent, members.obstacles());
+    warnings
+        .iter_mut()
+        .for_each(|it| it.set_kind(Kind::Warning));
+    let mut reply = reply?;
+    reply.findings.extend(warnings);
+    Ok(reply)
 }
 
 fn checks_members(request: MoveRequest, status: &MoveStatusResponse) -> bool {
@@ -125,6 +151,7 @@ fn checks_members(request: MoveRequest, status: &MoveStatusResponse) -> bool {
 /// Sends the verb. For a cut or its rehearsal, checks the members until the leader is done.
 async fn act(
     client: &Client,
+    mut members: Members<'_>,
     request: MoveRequest,
     replicates: bool,
     status: &MoveStatusResponse,
@@ -139,10 +166,10 @@ async fn act(
     };
     if request.verb() == Verb::Rehearse {
         let reply = send(client, request, replicates).await?;
-        return Ok(with(reply, members::recheck(client).await));
+        return Ok(with(reply, members.obstacles().await));
     }
     // The operator may have read the preview for a long time.
-    let obstacles = members::recheck(client).await;
+    let obstacles = members.obstacles().await;
     if !obstacles.is_empty() {
         let status = status::ask(client).await.ok();
         return Ok(with(
@@ -156,7 +183,7 @@ async fn act(
     let mut cut = std::pin::pin!(send(client, request, replicates));
     let obstacles = tokio::select! {
         reply = &mut cut => return reply,
-        obstacles = members::next_obstacles(client) => obstacles,
+        obstacles = members.next_obstacles() => obstacles,
     };
     let abort = async {
         // From the intent on, the cut is over within --max-pause.

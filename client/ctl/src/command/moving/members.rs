@@ -1,12 +1,12 @@
-//! Finds the members that could not take the writes after a cutover.
+//! Finds the members that could not take the writes after a cutover or a promotion.
 //!
 //! The leader checks only its own quota. Any member's NOSPACE stops all writes, and a member whose
 //! volume is full or hangs soon leaves the quorum.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use quoin_client::Client;
-use quoin_client::proto::quoinapipb::{Finding, finding::Kind};
+use quoin_client::proto::quoinapipb::{Finding, MovePhase, MoveStatusResponse, finding::Kind};
 
 use crate::failure::describe;
 use crate::usage::Usage;
@@ -17,42 +17,62 @@ const QUOTA_PERCENT_MAX: i64 = 90;
 pub(super) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Warns if no member is checked.
-pub(super) async fn obstacles(client: &Client) -> Vec<Finding> {
-    let members = Usage::of_all(client, MEMBER_TIMEOUT).await;
-    if let Err(error) = &members {
-        let reason = describe(error);
-        crate::complain(&format!(
-            "The members' quotas and volumes are unchecked: {reason}"
-        ));
+/// The checks of one command, which gives each warning once.
+pub(super) struct Members<'a> {
+    client: &'a Client,
+    warnings: BTreeSet<String>,
+}
+
+impl<'a> Members<'a> {
+    pub(super) fn of(client: &'a Client) -> Self {
+        let warnings = BTreeSet::new();
+        Self { client, warnings }
     }
-    findings(&members.unwrap_or_default())
-}
 
-/// Repeats [`obstacles`] without its warnings.
-pub(super) async fn recheck(client: &Client) -> Vec<Finding> {
-    let members = Usage::survey(client, MEMBER_TIMEOUT).await;
-    findings(&members.unwrap_or_default().0)
-}
+    /// Warns of the members that it cannot check.
+    pub(super) async fn obstacles(&mut self) -> Vec<Finding> {
+        let mut warn = |text: &str| {
+            if self.warnings.insert(text.to_owned()) {
+                crate::complain(text);
+            }
+        };
+        let members = Usage::of_all(self.client, MEMBER_TIMEOUT, &mut warn).await;
+        if let Err(error) = &members {
+            let reason = describe(error);
+            warn(&format!(
+                "The members' quotas and volumes are unchecked: {reason}"
+            ));
+        }
+        members.iter().flatten().filter_map(finding).collect()
+    }
 
-/// Waits for obstacles. The leader's checks can take minutes, in which a volume may fill.
-pub(super) async fn next_obstacles(client: &Client) -> Vec<Finding> {
-    loop {
-        tokio::time::sleep(RECHECK_PAUSE).await;
-        let found = recheck(client).await;
-        if !found.is_empty() {
-            return found;
+    /// Waits for obstacles. The leader's checks can take minutes, in which a volume may fill.
+    pub(super) async fn next_obstacles(&mut self) -> Vec<Finding> {
+        loop {
+            tokio::time::sleep(RECHECK_PAUSE).await;
+            let found = self.obstacles().await;
+            if !found.is_empty() {
+                return found;
+            }
         }
     }
 }
 
-fn findings(members: &[Usage]) -> Vec<Finding> {
-    Vec::from_iter(members.iter().filter_map(|member| {
-        Some(Finding {
-            kind: Kind::Obstacle.into(),
-            text: format!("member {:x} {}", member.member_id(), obstacle(member)?),
-        })
-    }))
+/// Makes a member's obstacle the problem of a standby that reports none itself.
+pub(super) async fn add_problem(client: &Client, status: &mut MoveStatusResponse) {
+    if status.phase() == MovePhase::Following && status.problem.is_empty() {
+        // `quoinctl status` reports the members that do not answer.
+        let members = Usage::of_all(client, MEMBER_TIMEOUT, |_| {}).await;
+        let mut findings = members.iter().flatten().filter_map(finding);
+        status.problem = findings.next().map(|it| it.text).unwrap_or_default();
+    }
+}
+
+fn finding(member: &Usage) -> Option<Finding> {
+    Some(Finding {
+        kind: Kind::Obstacle.into(),
+        text: format!("member {:x} {}", member.member_id(), obstacle(member)?),
+    })
 }
 
 fn obstacle(member: &Usage) -> Option<String> {

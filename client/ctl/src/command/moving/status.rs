@@ -6,7 +6,7 @@ use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusRe
 use quoin_client::{Client, Error, ServerErrorKind};
 use tonic::Code;
 
-use super::report;
+use super::{members, report};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe, is_outage};
 use crate::flags::Flags;
@@ -54,7 +54,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let is_json = connect::printer(flags)?.is_json()?;
     if !flags.switch("wait")? {
         let client = connect::client(flags, Patience::Short).await?;
-        return report::print_status(is_json, &ask(&client).await?);
+        let mut status = ask(&client).await?;
+        members::add_problem(&client, &mut status).await;
+        return report::print_status(is_json, &status);
     }
     let timeout = flags.duration("problem-timeout")?;
     // The polls log in, so that a member which is still starting does not end the command.
@@ -88,7 +90,10 @@ async fn wait(client: &Client, timeout: Duration) -> Result<MoveStatusResponse, 
     let (mut troubled, mut revision) = (Duration::ZERO, None);
     loop {
         let began = Instant::now();
-        let reply = client.move_status(MoveStatusRequest {}).await;
+        let mut reply = client.move_status(MoveStatusRequest {}).await;
+        if let Some(status) = reply.as_mut().ok().filter(|it| ends_wait(it)) {
+            members::add_problem(client, status).await;
+        }
         match &reply {
             Ok(status) if ends_wait(status) => return reply,
             Ok(status) => monitor.show(status),

@@ -32,7 +32,7 @@ pub(super) async fn check(
 ) -> Result<(), Failure> {
     let growth = Growth::of(requests, is_from_history);
     // Each member has its own flags, and any of them can compact or raise the alarm for all.
-    let members = Usage::of_all(client, MEMBER_TIMEOUT).await?;
+    let members = Usage::of_all(client, MEMBER_TIMEOUT, crate::complain).await?;
     match (members.iter()).find_map(|it| growth.shortage(&it.status, &it.metrics)) {
         Some(text) => Err(Failure::new(
             STATUS_ERROR,
