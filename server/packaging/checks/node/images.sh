@@ -12,8 +12,12 @@ add_images() {
 # add_quoin_image BINARIES TAG: as the last stage of the Dockerfile.
 add_quoin_image() {
   lay_out_image "$1" layer
-  # A development build is linked dynamically.
-  { ldd "$1/quoin" 2>/dev/null | grep -o '/[^ ]*' || true; } | xargs -r cp --parents -t layer
+  # A development build is linked dynamically. The image's loader has no cache, so it searches only
+  # the standard folders, and a compiler from outside the distribution keeps libgcc in another.
+  local libraries
+  libraries=$(ldd "$1/quoin" 2>/dev/null || true)
+  awk '$1 ~ /^\// {print $1}' <<<"$libraries" | xargs -r cp --parents -t layer
+  awk '$2 == "=>" {print $3}' <<<"$libraries" | xargs -r install -D -t layer/usr/lib
   pack_layer "quoin:$2" '{"Cmd": ["quoin"], "WorkingDir": "/var/lib/quoin"}'
 }
 
