@@ -488,5 +488,7 @@ async fn a_follower_that_is_over_its_quota_stands_in_the_way_of_a_cutover() {
     let wait = "move status --wait --problem-timeout=1s";
     says(&standby, wait, 1, &["% of its quota"]);
     says(&standby, "move promote --yes", 1, &["Warning: member"]);
+    standby.kill(small).unwrap();
+    says(&standby, "move status", 0, &["its volumes are unchecked"]);
     says(&standby, "move cut --yes --force", 0, &[]);
 }

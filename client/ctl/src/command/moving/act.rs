@@ -18,8 +18,9 @@ use crate::flags::Flags;
 use crate::output;
 use crate::stop::Stop;
 
-const INTERRUPTED: &str = "interrupted, but the leader goes on with it\nNext: `quoinctl move \
-    abort` ends it, and `quoinctl move status` shows how far it is";
+const INTERRUPTED: &str = "interrupted, but the leader goes on with it, and does not check the \
+    other members\nNext: `quoinctl move abort` ends it, and `quoinctl move status` shows how far \
+    it is";
 
 pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     let (is_json, request) = (connect::printer(flags)?.is_json()?, request(verb, flags)?);

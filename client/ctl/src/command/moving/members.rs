@@ -56,15 +56,13 @@ impl<'a> Members<'a> {
             }
         }
     }
-}
 
-/// Makes a member's obstacle the problem of a standby that reports none itself.
-pub(super) async fn add_problem(client: &Client, status: &mut MoveStatusResponse) {
-    if status.phase() == MovePhase::Following && status.problem.is_empty() {
-        // `quoinctl status` reports the members that do not answer.
-        let members = Usage::of_all(client, MEMBER_TIMEOUT, |_| {}).await;
-        let mut findings = members.iter().flatten().filter_map(finding);
-        status.problem = findings.next().map(|it| it.text).unwrap_or_default();
+    /// Makes a member's obstacle the problem of a standby that reports none itself.
+    pub(super) async fn add_problem(&mut self, status: &mut MoveStatusResponse) {
+        if status.phase() == MovePhase::Following && status.problem.is_empty() {
+            let first = self.obstacles().await.into_iter().next();
+            status.problem = first.map(|it| it.text).unwrap_or_default();
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusRe
 use quoin_client::{Client, Error, ServerErrorKind};
 use tonic::Code;
 
-use super::{members, report};
+use super::{members::Members, report};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe, is_outage};
 use crate::flags::Flags;
@@ -55,7 +55,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     if !flags.switch("wait")? {
         let client = connect::client(flags, Patience::Short).await?;
         let mut status = ask(&client).await?;
-        members::add_problem(&client, &mut status).await;
+        Members::of(&client).add_problem(&mut status).await;
         return report::print_status(is_json, &status);
     }
     let timeout = flags.duration("problem-timeout")?;
@@ -86,13 +86,13 @@ pub(super) async fn ask(client: &Client) -> Result<MoveStatusResponse, Failure> 
 /// Their time adds up until the revision advances without one, because the leader clears its
 /// problem at each new attempt.
 async fn wait(client: &Client, timeout: Duration) -> Result<MoveStatusResponse, Error> {
-    let mut monitor = Monitor::start();
+    let (mut monitor, mut members) = (Monitor::start(), Members::of(client));
     let (mut troubled, mut revision) = (Duration::ZERO, None);
     loop {
         let began = Instant::now();
         let mut reply = client.move_status(MoveStatusRequest {}).await;
         if let Some(status) = reply.as_mut().ok().filter(|it| ends_wait(it)) {
-            members::add_problem(client, status).await;
+            members.add_problem(status).await;
         }
         match &reply {
             Ok(status) if ends_wait(status) => return reply,
