@@ -132,9 +132,8 @@ pub(super) fn prepare(
     let urls = texts(&config.advertise_peer_urls);
     let mut archive = Archive::new(settings, target, clock, config.force_new_cluster, urls);
     let is_managed = config.extended().manages_membership;
-    if is_managed {
-        archive.sites = super::managed::restore_flags::sites(config);
-    }
+    archive.is_managed = is_managed;
+    archive.sites = super::managed::restore_flags::sites(config);
     archive.is_compared = !config.state_digest_interval.is_zero();
     archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {

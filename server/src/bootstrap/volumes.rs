@@ -43,7 +43,7 @@ pub(super) fn export(
     );
     let (config, backend) = (Arc::clone(config), backend.clone());
     // An operator who restores by hand can download the base to another volume.
-    let archive = archive.filter(|it| it.is_managed()).cloned();
+    let archive = archive.filter(|it| it.is_managed).cloned();
     let measure = move || {
         let Some(capacity) = super::volume_limits::capacity(&config) else {
             return f64::NAN;

@@ -497,3 +497,27 @@ async fn a_standby_that_an_operator_has_overruled_is_not_late_when_the_owner_is_
     site.wait_object("owner.json").await;
     site.wait_roles(&["former owner", "owner"]).await;
 }
+
+#[tokio::test]
+async fn verify_misses_no_first_base_behind_an_outdated_head() {
+    let options = Options::new(1).flags(["--archive-base-interval=1s"]);
+    let mut site = Site::start(options).await;
+    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
+    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    site.write(&["put k v"]).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    let timeline = quoin_archive::Timeline::all(&storage).unwrap().remove(0);
+    let later = wait::until("a later base", wait::DEADLINE, async || {
+        site.write(&["put k v"]).await;
+        let bases = timeline.bases().unwrap();
+        (bases.len() > 1).then_some(bases[0]).ok_or(String::new())
+    });
+    let first = later.await.unwrap();
+    site.cluster.kill_all().unwrap();
+    let mut head = timeline.head().unwrap().unwrap();
+    (head.start, head.end) = (None, None);
+    timeline.write_head(&head).unwrap();
+    site.run("archive verify archive", 0);
+    storage.delete(&[timeline.name_of(&first)]).unwrap();
+    site.says("archive verify archive", 1, "the base at revision");
+}

@@ -9,6 +9,7 @@ mod kubernetes;
 mod outvoted_clock;
 mod ownership;
 mod past;
+mod replaced_hosts;
 mod restore;
 mod standby;
 mod standby_record;

@@ -42,7 +42,7 @@ impl Site {
         self.cluster.start_all().unwrap();
     }
 
-    async fn served(&mut self) -> String {
+    pub(super) async fn served(&mut self) -> String {
         self.cluster.wait_ready().await.unwrap();
         get(&self.cluster, 0, "who").await.unwrap()
     }
@@ -137,49 +137,6 @@ async fn a_drill_is_not_restored_unattended_after_the_record_of_the_owner_is_los
         site.run(&line, 0);
         assert_eq!(site.served().await, "production");
     }
-}
-
-#[tokio::test]
-async fn hosts_that_have_lost_the_archive_to_others_wait_without_the_record_of_the_owner_too() {
-    for is_rewritten in [false, true] {
-        let mut site = production().await;
-        site.cluster.kill_all().unwrap();
-        let mut moved = site.prepare_other(&[MANAGED]);
-        start_and_write(&mut moved, "moved").await;
-        let ids = site.wait_roles(&["former owner", "owner"]).await;
-        wait_gauge(&moved, "owner", |it| it == 1).await;
-        if !is_rewritten {
-            moved.kill_all().unwrap();
-        }
-        let record = site.path("archive/owner.json");
-        fs::remove_file(&record).unwrap();
-        let is_settled = || record.exists() == is_rewritten;
-        let settled = wait::until_true("the record", wait::DEADLINE, is_settled);
-        settled.await.unwrap();
-        site.lose_disk();
-        site.wait_logged(&format!("in timeline {}", ids[1])).await;
-    }
-}
-
-#[tokio::test]
-async fn an_unattended_restore_waits_for_an_operators_claim_to_be_withdrawn() {
-    let mut site = production().await;
-    let ids = site.wait_roles(&["owner"]).await;
-    site.cluster.kill_all().unwrap();
-    let heir = site.prepare_other(&[]);
-    let member = heir.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
-    site.lose_disk();
-    site.wait_logged("a restore with --take-over has claimed")
-        .await;
-    site.run(
-        &format!("archive take-over archive --timeline={}", ids[0]),
-        0,
-    );
-    assert_eq!(site.served().await, "production");
 }
 
 #[tokio::test]

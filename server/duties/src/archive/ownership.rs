@@ -23,6 +23,9 @@ const HEIR_LOOKS_MAX: u32 = 60;
 /// After this many failed looks in a row, the cause may keep a restore from reading the owner too.
 const FAILED_LOOKS_MAX: u32 = 2;
 
+/// Stands for the timeline of a restored cluster that has uploaded no base.
+const CLAIM: &str = "a restore with --take-over";
+
 /// What the owner's leader has found at its earlier looks.
 #[derive(Debug, Default)]
 struct Memory {
@@ -164,7 +167,9 @@ async fn look(
                 .timeline()
                 .into_iter()
                 .chain(owner.contested_by.as_deref());
+            let is_claimed = owner.heir.as_ref().is_some_and(|it| !it.is_presumed);
             Ok(match is_owner(&owner) {
+                true if is_claimed => (Standing::Shared, CLAIM.to_owned()),
                 true if has_changed || moved.is_empty() => (Standing::Owner, String::new()),
                 true => (Standing::Shared, moved.join(",")),
                 false => (
@@ -304,6 +309,12 @@ fn log(standing: Standing, timeline: &Timeline, other: &str) {
     match standing {
         Standing::Unknown => {}
         Standing::Owner => tracing::info!(timeline, "this cluster owns the archive"),
+        Standing::Shared if other == CLAIM => tracing::warn!(
+            timeline,
+            "{CLAIM} has claimed this archive, so an unattended restore would wait for an \
+             operator; if it is discarded, run `quoinctl archive take-over URL \
+             --timeline={timeline}`"
+        ),
         Standing::Shared => tracing::warn!(
             timeline,
             other,

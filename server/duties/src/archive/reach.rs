@@ -100,8 +100,7 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
         };
         // A restore is not meant to choose the timeline of a cluster that is not the owner.
         let is_owner = archive.figures.lock().is_owner;
-        let is_moot =
-            !archive.is_managed() || matches!(attempt, Attempt::Inconclusive) && !is_owner;
+        let is_moot = !archive.is_managed || matches!(attempt, Attempt::Inconclusive) && !is_owner;
         if miss.is_none() && !is_moot && attempt.is_outdated(check_interval, end) {
             let storage = Arc::clone(&archive.target.storage);
             let tried = blocking::run_at_low_priority("archive", move || {

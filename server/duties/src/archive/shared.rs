@@ -66,8 +66,10 @@ pub struct Archive {
     tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
-    /// The hosts that a managed member lists; see [`quoin_archive::Timeline::last_of_site`].
+    /// The hosts that this member lists; see [`quoin_archive::Timeline::last_of_site`].
     pub sites: Vec<u64>,
+    /// This member has `--manage-membership`, and so may restore the archive.
+    pub is_managed: bool,
     /// This member's flags keep it from restoring itself.
     pub cannot_restore: bool,
     /// `--state-digest-interval` is not 0, so the members also compare what a leader uploads.
@@ -97,14 +99,10 @@ impl Archive {
             tied_timeline: Mutex::default(),
             peer_urls,
             sites: Vec::new(),
+            is_managed: false,
             cannot_restore: false,
             is_compared: false,
         }
-    }
-
-    /// Whether this member has `--manage-membership`, and so may restore the archive.
-    pub fn is_managed(&self) -> bool {
-        !self.sites.is_empty()
     }
 
     /// The cluster's time. A stamp needs `Replica::time`, which waits while that is in doubt.

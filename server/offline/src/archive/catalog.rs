@@ -436,18 +436,27 @@ impl Catalog {
     }
 
     fn awaits_first_base(&self) -> bool {
-        // An owner has had a base, so its head is an outdated one.
-        let has_owned = self.is_first_owner || !self.outlived.is_empty();
-        let is_expected = self.head.as_ref().is_some_and(|head| head.end.is_none());
-        self.bases.is_empty() && is_expected && !has_owned
+        self.bases.is_empty() && self.has_first_head() && !self.has_owned()
+    }
+
+    fn has_first_head(&self) -> bool {
+        self.head.as_ref().is_some_and(|head| head.end.is_none())
+    }
+
+    /// An owner has had a base, so its first head would be an outdated one.
+    fn has_owned(&self) -> bool {
+        self.is_first_owner || !self.outlived.is_empty()
     }
 
     pub(super) fn missing_start(&self) -> Option<Fault> {
         let recorded = self.head.as_ref().and_then(|head| head.start);
+        let listed = self.segments.first().map(|segment| segment.from);
         match self.bases.first() {
-            Some(oldest) => recorded.filter(|start| *start < oldest.from),
+            Some(oldest) => recorded
+                .or(listed.filter(|_| self.has_first_head() && self.has_owned()))
+                .filter(|start| *start < oldest.from),
             None if self.awaits_first_base() => None,
-            None => recorded.or(self.segments.first().map(|segment| segment.from)),
+            None => recorded.or(listed),
         }
         .map(|start| Fault::MissingBase(start.revision))
     }

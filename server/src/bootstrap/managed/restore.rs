@@ -51,22 +51,39 @@ pub(crate) fn restore(
     };
     let directory = Directory::of(config);
     let make = || {
-        let staging = directory.begin_restore()?;
-        let revision = history.restore(config, &staging, ids, founders, &mut report)?;
-        // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
-        if is_own && let Err(error) = history.take_over(ids.cluster_id) {
-            tracing::warn!(error = error_chain(&error), "cannot take the archive over");
-        }
-        directory.publish_restore()?;
-        Ok(revision)
+        history.restore(
+            config,
+            &directory.begin_restore()?,
+            ids,
+            founders,
+            &mut report,
+        )
     };
     let revision = make().map_err(|error| failure(url, &error))?;
+    if is_own {
+        check_again(config, url, &history)?;
+        // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
+        if let Err(error) = history.take_over(ids.cluster_id) {
+            tracing::warn!(error = error_chain(&error), "cannot take the archive over");
+        }
+    }
+    let published = directory.publish_restore();
+    published.map_err(|error| failure(url, &error.into()))?;
     tracing::warn!(
         archive = %url,
         revision,
         "restored the archive; writes after its revision are lost"
     );
     Ok(true)
+}
+
+/// A slow restore is a reason for an operator to restore elsewhere, or to promote a standby.
+fn check_again(config: &ServerConfig, url: &ArchiveUrl, restored: &History) -> Result<(), String> {
+    let found = find(config).map_err(|(url, error)| failure(url, &error))?;
+    match found.filter(|it| it.is_own && it.history.newest.id() == restored.newest.id()) {
+        Some(Found { history, .. }) => check_other_side(config, url, true, &history),
+        None => Err(format!("{url} has changed its owner during the restore")),
+    }
 }
 
 /// A restored cluster takes writes at once, and its source or its standby may do so too.

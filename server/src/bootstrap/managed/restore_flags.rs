@@ -41,7 +41,7 @@ pub(crate) fn sites(config: &ServerConfig) -> Vec<u64> {
 pub(crate) fn spawn_check(config: &ServerConfig, context: &Context, archive: Option<Arc<Archive>>) {
     let settings = config.extended().archive.as_ref();
     let settings = settings.filter(|it| it.check_interval.is_some());
-    let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed())) else {
+    let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed)) else {
         return;
     };
     let (own, pause) = (fingerprint(config), settings.interval * PAUSE_INTERVALS);
