@@ -490,5 +490,27 @@ async fn a_follower_that_is_over_its_quota_stands_in_the_way_of_a_cutover() {
     says(&standby, "move promote --yes", 1, &["Warning: member"]);
     standby.kill(small).unwrap();
     says(&standby, "move status", 0, &["its volumes are unchecked"]);
-    says(&standby, "move cut --yes --force", 0, &[]);
+    standby.start_member(small).unwrap();
+    let is_back = async || standby.status(small).await.map_err(|it| it.to_string());
+    let back = wait::until("the member", wait::DEADLINE, is_back);
+    back.await.unwrap();
+    says(&standby, "move cut --yes --force", 0, &["% of its quota"]);
+}
+
+#[tokio::test]
+async fn a_follower_that_would_lock_the_clients_out_stands_in_the_way_of_a_cutover() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "secret").unwrap();
+    let source = Cluster::start(Options::new(1)).await.unwrap();
+    put_once(&source, 0, "k", "v").await;
+    let standby = moving::start_follower(Options::new(1), &source.urls()).await;
+    let mut standby = standby.unwrap();
+    let strict = standby.add_member(0, true).await.unwrap();
+    let flag = format!("--root-password-file={}", file.path().display());
+    standby.set_flags(strict, &[&flag]).unwrap();
+    standby.start_member(strict).unwrap();
+    let is_told = || says(&standby, "move status", 0, &[]).contains("may lock them out");
+    let told = wait::until_true("the problem", wait::DEADLINE, is_told);
+    told.await.unwrap();
+    says(&standby, "move cut --yes", 1, &["may lock them out"]);
 }

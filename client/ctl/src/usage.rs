@@ -1,6 +1,6 @@
 //! Asks each member how full its quota is, because members' flags and volumes may differ.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quoin_client::proto::etcdserverpb::{Member, StatusResponse};
 use quoin_client::{Client, Error};
@@ -29,14 +29,17 @@ impl Usage {
         Ok(Self { status, metrics })
     }
 
-    /// Asks the member behind `client` and then all others, each within `limit`. Passes a sentence
-    /// to `warn` for what stays unchecked.
+    /// Asks the member behind `client` and then all others, within `limit` if they are near.
+    /// Passes a sentence to `warn` for what stays unchecked.
     pub(crate) async fn of_all(
         client: &Client,
         limit: Duration,
         mut warn: impl FnMut(&str),
     ) -> Result<Vec<Self>, Error> {
+        let began = Instant::now();
         let mut usages = vec![Self::ask(client).await?];
+        // A new connection with TLS and a login takes about eight round trips.
+        let limit = limit + (8 * began.elapsed()).min(4 * limit);
         let known_id = usages[0].member_id();
         let is_due = |it: &Member| it.id != known_id && !it.client_urls.is_empty();
         let ask = async |member| Self::ask(&member).await.ok();

@@ -3,7 +3,7 @@
 
 use quoin_base::version;
 use quoin_proto::{
-    SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
+    REFUSES_CLIENTS, SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
     etcdserverpb::{
         AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
         DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse,
@@ -61,7 +61,9 @@ impl MaintenanceService {
                 self.context.metrics.read_source(name)?
             ))
         };
-        Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample)).join(" ")
+        let refusal = self.context.check_may_serve().err();
+        let refusal = refusal.map(|_| format!("{REFUSES_CLIENTS}=1"));
+        Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample).chain(refusal)).join(" ")
     }
 
     fn member_status(&self) -> StatusResponse {

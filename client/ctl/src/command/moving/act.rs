@@ -157,8 +157,19 @@ async fn act(
     replicates: bool,
     status: &MoveStatusResponse,
 ) -> Result<MoveResponse, Failure> {
-    if !checks_members(request, status) {
+    let unforced = MoveRequest {
+        force: false,
+        ..request
+    };
+    if !checks_members(unforced, status) {
         return send(client, request, replicates).await;
+    }
+    if request.force {
+        let (reply, obstacles) =
+            tokio::join!(send(client, request, replicates), members.obstacles());
+        let mut reply = reply?;
+        reply.findings.extend(obstacles);
+        return Ok(reply);
     }
     let with = |mut reply: MoveResponse, obstacles: Vec<Finding>| {
         reply.is_done &= obstacles.is_empty();

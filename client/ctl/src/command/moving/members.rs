@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quoin_client::Client;
+use quoin_client::proto::REFUSES_CLIENTS;
 use quoin_client::proto::quoinapipb::{Finding, MovePhase, MoveStatusResponse, finding::Kind};
 
 use crate::failure::describe;
@@ -81,6 +82,9 @@ fn obstacle(member: &Usage) -> Option<String> {
         return Some("has a data volume that does not answer; see `quoinctl status`".to_owned());
     }
     let is_follower = member.status.leader != member.member_id();
+    if is_follower && member.metrics.is_set(REFUSES_CLIENTS) {
+        return Some("refuses clients, and may lock them out; see `quoinctl status`".to_owned());
+    }
     let percent = (member.quota_percent()).filter(|it| is_follower && *it >= QUOTA_PERCENT_MAX)?;
     Some(format!(
         "uses {percent} % of its quota; raise --quota-backend-bytes, on volumes of three times \
