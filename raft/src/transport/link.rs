@@ -296,7 +296,7 @@ impl Task {
                     self.close(end);
                 }
                 Err(reason) => {
-                    self.shared.metrics.peer_failures.add(1);
+                    self.note_failed_dial(&reason);
                     self.refuse(first, &reason);
                     for _ in 0..earlier_count {
                         if let Ok(earlier) = self.incoming.try_recv() {
@@ -306,6 +306,18 @@ impl Task {
                     down = Some((TypeConfig::now() + self.backoff(), reason));
                 }
             }
+        }
+    }
+
+    /// Pings use the control connection, and can pass while a firewall drops every new one.
+    fn note_failed_dial(&self, error: &str) {
+        self.shared.metrics.peer_failures.add(1);
+        if self.class == Class::Bulk && self.failures == QUIET_FAILURES_MAX {
+            tracing::warn!(
+                "remote-peer-id" = format!("{:x}", self.peer),
+                error,
+                "cannot open a connection for log entries and writes"
+            );
         }
     }
 
@@ -573,6 +585,8 @@ const QUEUE_FRAMES_MAX: usize = 1024;
 const WRITE_FRAMES_MAX: usize = 128;
 /// Deadlines grow to at most this many times `Timing::patience`.
 const PATIENCE_FACTOR_MAX: u32 = 16;
+/// Failed dials in a row before one is logged.
+const QUIET_FAILURES_MAX: u32 = 3;
 /// First wait after a failed connect.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// Longest wait between two attempts: below the longest pause of replication, so
