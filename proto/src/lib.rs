@@ -66,9 +66,9 @@ pub const FIRST_MARKS_LOST: &str = "a leader was lost before it could date the f
 /// quota, volumes and stalls, as `name=value` separated by spaces. Its port may lack `/metrics`.
 pub const SPACE_KEY: &str = "quoin-space";
 
-/// One more name under [`SPACE_KEY`]: 1 while the member's flags or peers make it refuse clients.
+/// One more name under [`SPACE_KEY`]: 1 if the member would enable authentication, which is off.
 #[doc(hidden)]
-pub const REFUSES_CLIENTS: &str = "refuses_clients";
+pub const AUTH_PENDING: &str = "auth_pending";
 
 /// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with
 /// its source. Its value is `standby` or `promoted`.

@@ -509,8 +509,8 @@ async fn a_follower_that_would_lock_the_clients_out_stands_in_the_way_of_a_cutov
     let flag = format!("--root-password-file={}", file.path().display());
     standby.set_flags(strict, &[&flag]).unwrap();
     standby.start_member(strict).unwrap();
-    let is_told = || says(&standby, "move status", 0, &[]).contains("may lock them out");
+    let is_told = || says(&standby, "move status", 0, &[]).contains("has --root-password-file");
     let told = wait::until_true("the problem", wait::DEADLINE, is_told);
     told.await.unwrap();
-    says(&standby, "move cut --yes", 1, &["may lock them out"]);
+    says(&standby, "move cut --yes", 1, &["has --root-password-file"]);
 }

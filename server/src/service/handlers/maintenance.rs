@@ -3,7 +3,7 @@
 
 use quoin_base::version;
 use quoin_proto::{
-    REFUSES_CLIENTS, SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
+    AUTH_PENDING, SPACE_KEY, UPGRADE_PENDING_KEY, VERSION_KEY,
     etcdserverpb::{
         AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
         DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse,
@@ -61,9 +61,9 @@ impl MaintenanceService {
                 self.context.metrics.read_source(name)?
             ))
         };
-        let refusal = self.context.check_may_serve().err();
-        let refusal = refusal.map(|_| format!("{REFUSES_CLIENTS}=1"));
-        Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample).chain(refusal)).join(" ")
+        let is_pending = self.context.requires_auth && !self.context.auth.is_enforced();
+        let pending = is_pending.then(|| format!("{AUTH_PENDING}=1"));
+        Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample).chain(pending)).join(" ")
     }
 
     fn member_status(&self) -> StatusResponse {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quoin_client::Client;
-use quoin_client::proto::REFUSES_CLIENTS;
+use quoin_client::proto::AUTH_PENDING;
 use quoin_client::proto::quoinapipb::{Finding, MovePhase, MoveStatusResponse, finding::Kind};
 
 use crate::failure::describe;
@@ -82,8 +82,10 @@ fn obstacle(member: &Usage) -> Option<String> {
         return Some("has a data volume that does not answer; see `quoinctl status`".to_owned());
     }
     let is_follower = member.status.leader != member.member_id();
-    if is_follower && member.metrics.is_set(REFUSES_CLIENTS) {
-        return Some("refuses clients, and may lock them out; see `quoinctl status`".to_owned());
+    if is_follower && member.metrics.is_set(AUTH_PENDING) {
+        let text = "has --root-password-file, which would lock the clients out; enable \
+                    authentication at the source, or drop the flag";
+        return Some(text.to_owned());
     }
     let percent = (member.quota_percent()).filter(|it| is_follower && *it >= QUOTA_PERCENT_MAX)?;
     Some(format!(
