@@ -7,7 +7,7 @@ use quoin_tests::{cluster::Cluster, wait};
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, production, start_and_write};
 
-const CLAIMED: &str = "a restore with --take-over has claimed";
+const CLAIMED: &str = "another restore has claimed";
 
 /// Restores the archive with `--take-over` for other hosts, which are not managed or started.
 fn claim(site: &Site) -> Cluster {
@@ -29,6 +29,16 @@ async fn replaced_hosts_wait_without_the_record_of_the_owner_too() {
             true => site.prepare_other(&[MANAGED]),
             false => claim(&site),
         };
+        if !is_managed {
+            let flags = site.cluster.founding_flags(0).unwrap();
+            let stale = flags
+                .iter()
+                .filter(|it| it.starts_with("--initial-cluster"));
+            let stale = stale
+                .map(String::as_str)
+                .chain(["--initial-cluster-state=existing"]);
+            moved.set_flags(0, &Vec::from_iter(stale)).unwrap();
+        }
         start_and_write(&mut moved, "moved").await;
         let ids = site.wait_roles(&["former owner", "owner"]).await;
         wait_gauge(&moved, "owner", |it| it == 1).await;
@@ -52,7 +62,7 @@ async fn the_owner_reports_a_claim_and_its_hosts_wait_until_that_is_withdrawn() 
     let _heir = claim(&site);
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
     site.lose_disk();
-    site.wait_logged("and that cluster may take writes").await;
+    site.wait_logged(CLAIMED).await;
     site.run(
         &format!("archive take-over archive --timeline={}", ids[0]),
         0,
@@ -60,9 +70,8 @@ async fn the_owner_reports_a_claim_and_its_hosts_wait_until_that_is_withdrawn() 
     assert_eq!(site.served().await, "production");
 }
 
-#[tokio::test]
-async fn a_claim_stops_a_restore_that_is_under_way() {
-    let mut site = production().await;
+/// Loses the disk, and runs `event` once the restore has read all that it needs.
+async fn during_restore<T>(site: &mut Site, event: impl AsyncFnOnce(&Site) -> T) -> T {
     site.cluster.kill_all().unwrap();
     fs::remove_dir_all(&site.cluster.member(0).unwrap().data).unwrap();
     let point = "offline-directory-before-identity";
@@ -70,7 +79,39 @@ async fn a_claim_stops_a_restore_that_is_under_way() {
     site.cluster.start_member_with(0, &slow).unwrap();
     site.wait_logged(&format!("failpoint {point}")).await;
     site.cluster.process(0).unwrap().pause().unwrap();
-    let _heir = claim(&site);
+    let result = event(site).await;
     site.cluster.process(0).unwrap().resume().unwrap();
+    result
+}
+
+#[tokio::test]
+async fn a_claim_stops_a_restore_that_is_under_way() {
+    let mut site = production().await;
+    let _heir = during_restore(&mut site, async |site| claim(site)).await;
     site.wait_logged(CLAIMED).await;
+}
+
+#[tokio::test]
+async fn of_two_sites_that_restore_unattended_only_the_first_serves() {
+    let mut site = production().await;
+    let first = during_restore(&mut site, async |site| {
+        let mut first = site.prepare_other(&[MANAGED]);
+        let without_base = [("QUOIN_FAILPOINTS", "archive-before-object=pause".to_owned())];
+        first.start_member_with(0, &without_base).unwrap();
+        first.wait_ready().await.unwrap();
+        first
+    });
+    let _first = first.await;
+    site.wait_logged(CLAIMED).await;
+}
+
+#[tokio::test]
+async fn an_archive_that_is_unmounted_during_its_restore_does_not_start_the_cluster_empty() {
+    let mut site = production().await;
+    let (mounted, away) = (site.path("archive"), site.path("share"));
+    let unmount = async |_: &Site| fs::rename(&mounted, &away).and(fs::create_dir(&mounted));
+    during_restore(&mut site, unmount).await.unwrap();
+    site.wait_logged("has lost the history").await;
+    fs::rename(&away, &mounted).unwrap();
+    assert_eq!(site.served().await, "production");
 }

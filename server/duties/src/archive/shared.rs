@@ -66,7 +66,8 @@ pub struct Archive {
     tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
-    /// The hosts that this member lists; see [`quoin_archive::Timeline::last_of_site`].
+    /// This member's host, and all that it lists if it is managed; see
+    /// [`quoin_archive::Timeline::last_of_site`].
     pub sites: Vec<u64>,
     /// This member has `--manage-membership`, and so may restore the archive.
     pub is_managed: bool,

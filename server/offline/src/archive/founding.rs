@@ -214,18 +214,34 @@ impl History {
         Ok(objects)
     }
 
-    /// Whether an operator has restored a cluster with `--take-over`, which has no base yet.
-    #[doc(hidden)]
-    pub fn is_claimed(&self) -> bool {
-        let heir = self.record.heir.as_ref();
-        heir.is_some_and(|it| !it.is_presumed && it.timeline.as_deref() != Some(self.newest.id()))
-    }
-
-    /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.
+    /// Whether an operator, or other hosts than `sites`, have restored a cluster that has no base
+    /// yet. Blocks.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn take_over(&self, cluster_id: u64) -> Result<(), quoin_archive::Error> {
+    #[doc(hidden)]
+    pub fn is_claimed(&self, sites: &[u64]) -> Result<bool, quoin_archive::Error> {
+        let mut record = self.record.clone();
+        record.refute_heir(self.newest.head.as_ref());
+        let is_pending = |it: &Heir| it.timeline.as_deref() != Some(self.newest.id());
+        let Some(heir) = record.heir.filter(is_pending) else {
+            return Ok(false);
+        };
+        // These hosts may have been lost again, or killed before their member was complete.
+        for &site in sites.iter().filter(|_| heir.is_presumed) {
+            if !heir.has_other_claimant(&*self.storage, site)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Names the cluster that the hosts `sites` have restored as the archive's next owner. A live
+    /// owner contests that. Blocks.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn take_over(&self, cluster_id: u64, sites: &[u64]) -> Result<(), quoin_archive::Error> {
         let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
         let point = RestorePoint {
             parent: parent.clone(),
@@ -240,6 +256,9 @@ impl History {
             is_presumed: true,
             origin: None,
         };
+        if let Some(&site) = sites.first() {
+            heir.write_claimant(&*self.storage, site)?;
+        }
         bequeath(&self.storage, heir)
     }
 

@@ -1,5 +1,6 @@
 //! The founder's choice between an archive and an empty state.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quoin_base::config::{ArchiveUrl, ServerConfig};
@@ -12,6 +13,7 @@ use quoin_raft::Member;
 use super::applicant::Applicant;
 use super::archive_views::{Found, doubt, find, view_of};
 use super::directory::Directory;
+use super::restore_flags::sites;
 use super::sources::archives;
 use super::waiting::Waiting;
 
@@ -63,7 +65,7 @@ pub(crate) fn restore(
     if is_own {
         check_again(config, url, &history)?;
         // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
-        if let Err(error) = history.take_over(ids.cluster_id) {
+        if let Err(error) = history.take_over(ids.cluster_id, &sites(config)) {
             tracing::warn!(error = error_chain(&error), "cannot take the archive over");
         }
     }
@@ -82,7 +84,9 @@ fn check_again(config: &ServerConfig, url: &ArchiveUrl, restored: &History) -> R
     let found = find(config).map_err(|(url, error)| failure(url, &error))?;
     match found.filter(|it| it.is_own && it.history.newest.id() == restored.newest.id()) {
         Some(Found { history, .. }) => check_other_side(config, url, true, &history),
-        None => Err(format!("{url} has changed its owner during the restore")),
+        None => Err(format!(
+            "{url} has changed or lost its owner during the restore"
+        )),
     }
 }
 
@@ -93,16 +97,18 @@ fn check_other_side(
     is_own: bool,
     history: &History,
 ) -> Result<(), String> {
-    if is_own && history.is_claimed() {
+    let (sites, unread) = (sites(config), |error| {
+        failure(url, &FoundingError::Listing(error))
+    });
+    if is_own && history.is_claimed(&sites).map_err(unread)? {
         return Err(format!(
-            "a restore with --take-over has claimed {url}, and that cluster may take writes; if it \
-             is discarded, run `quoinctl archive take-over URL --timeline={}`",
+            "another restore has claimed {url}, and that cluster may take writes; if it is \
+             discarded, run `quoinctl archive take-over URL --timeline={}`",
             history.newest.id()
         ));
     }
-    let sites = super::restore_flags::sites(config);
     let superseded = history.superseded(if is_own { &sites } else { &[] });
-    let superseded = superseded.map_err(|error| failure(url, &error.into()))?;
+    let superseded = superseded.map_err(unread)?;
     let end = history.newest.end().revision;
     // `--restore-from` makes a copy beside a primary that may be well.
     let has_standby = is_own && history.newest.has_standby;
@@ -155,8 +161,19 @@ fn choose<'a>(
             "{url}: {doubt}; mount the same archive on all members, and check their credentials"
         ));
     }
+    let has_history = found.as_ref().is_some_and(|it| it.is_own);
+    if applicant
+        .has_seen_history
+        .fetch_or(has_history, Ordering::Relaxed)
+        && !has_history
+    {
+        return Err(format!(
+            "{first} has lost the history that this member has read there; mount it again, or \
+             restart this member if that data is given up"
+        ));
+    }
     // `--restore-from` has only what the cluster began with.
-    if is_guarded && !found.as_ref().is_some_and(|it| it.is_own) {
+    if is_guarded && !has_history {
         return Err(FORBIDDEN.into());
     }
     match (found, &config.extended().restore_from) {
