@@ -324,17 +324,28 @@ async fn an_idle_follower_that_could_not_pass_writes_on_is_not_healthy() {
     cluster.wait_ready().await.unwrap();
     let old = cluster.wait_leader().await.unwrap();
     let (leader, follower) = ((old + 1) % 3, (old + 2) % 3);
-    // If the next leader has won a first election, the follower has a connection for writes to it,
-    // and may dial that again after the leader's restart. Its own restart ends it for good.
-    restart(&mut cluster, follower).await;
-    wait_status(&cluster, "", 0, &[]).await;
     let header = cluster.status(leader).await.unwrap().header;
     let target_id = header.unwrap().member_id;
+    let port = cluster.member(follower).unwrap().client_port;
+    // A member keeps a connection for writes to a former leader, and to a peer that seems far, as
+    // after a slow first ping. The two restarts end both kinds.
+    restart(&mut cluster, follower).await;
+    let quick = format!(
+        r#"etcd_network_peer_round_trip_time_seconds_bucket{{To="{target_id:x}",le="0.0128"}}"#
+    );
+    let is_near = wait::until("a quick ping", wait::DEADLINE, async || {
+        let count = http::sample(port, &quick)
+            .await
+            .map_err(|it| it.to_string())?;
+        (count > 0.0).then_some(()).ok_or(String::new())
+    });
+    is_near.await.unwrap();
+    restart(&mut cluster, leader).await;
+    wait_status(&cluster, "", 0, &[]).await;
     std::fs::rename(&sockets, &hidden).unwrap();
     let mut maintenance = MaintenanceClient::new(cluster.channel(old).unwrap());
     let moved = maintenance.move_leader(MoveLeaderRequest { target_id });
     moved.await.unwrap();
-    let port = cluster.member(follower).unwrap().client_port;
     let wait_health = async |text: &str| {
         let found = wait::until(text, wait::DEADLINE, async || {
             let (_, health) = http::get(port, "/health").await.unwrap();
