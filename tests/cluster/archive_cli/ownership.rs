@@ -62,7 +62,7 @@ pub(super) async fn production() -> Site {
     site
 }
 
-async fn drill(site: &Site) {
+pub(super) async fn drill(site: &Site) {
     let mut drill = site.prepare_other(&[]);
     let member = drill.founding_flags(0).unwrap().join(" ");
     site.says(

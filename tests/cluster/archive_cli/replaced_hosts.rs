@@ -5,7 +5,7 @@ use std::fs;
 use quoin_tests::{cluster::Cluster, wait};
 
 use super::fixture::{Site, wait_gauge};
-use super::ownership::{BUMP, MANAGED, production, start_and_write};
+use super::ownership::{BUMP, MANAGED, drill, production, start_and_write};
 
 const CLAIMED: &str = "another restore has claimed";
 
@@ -114,4 +114,16 @@ async fn an_archive_that_is_unmounted_during_its_restore_does_not_start_the_clus
     site.wait_logged("has lost the history").await;
     fs::rename(&away, &mounted).unwrap();
     assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
+async fn an_archive_that_is_unmounted_while_it_needs_a_choice_does_not_start_the_cluster_empty() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    drill(&site).await;
+    site.lose_disk();
+    site.wait_logged("has not taken the archive over").await;
+    fs::rename(site.path("archive"), site.path("share")).unwrap();
+    fs::create_dir_all(site.path("archive")).unwrap();
+    site.wait_logged("has lost the history").await;
 }

@@ -25,10 +25,10 @@ pub(super) struct Found<'a> {
     pub(super) history: History,
 }
 
+type Finding<'a> = Result<Option<Found<'a>>, (&'a ArchiveUrl, Box<FoundingError>)>;
+
 /// What this member would restore. Blocks.
-pub(super) fn find(
-    config: &ServerConfig,
-) -> Result<Option<Found<'_>>, (&ArchiveUrl, Box<FoundingError>)> {
+pub(super) fn find(config: &ServerConfig) -> Finding<'_> {
     for (url, is_own) in archives(config) {
         let sites = if is_own {
             super::restore_flags::sites(config)
@@ -45,6 +45,17 @@ pub(super) fn find(
         }
     }
     Ok(None)
+}
+
+/// Whether `--archive` has timelines, even if none can be restored without an operator.
+pub(super) fn shows_history(config: &ServerConfig, finding: &Finding<'_>) -> bool {
+    use FoundingError::{Emptied, OwnerMissing};
+    match finding {
+        Ok(found) => found.as_ref().is_some_and(|it| it.is_own),
+        // The timelines are gone already, and the operator gives them up by emptying the archive.
+        Err((_, error)) if matches!(**error, Emptied(_) | OwnerMissing(_)) => false,
+        Err((url, error)) => !error.is_unreadable() && archives(config).next() == Some((url, true)),
+    }
 }
 
 pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {

@@ -11,7 +11,7 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views::{Found, doubt, find, view_of};
+use super::archive_views::{Found, doubt, find, shows_history, view_of};
 use super::directory::Directory;
 use super::restore_flags::sites;
 use super::sources::archives;
@@ -154,7 +154,12 @@ fn choose<'a>(
         };
     };
     waiting.report(format!("reading {first}"));
-    let found = find(config).map_err(|(url, error)| failure(url, &error))?;
+    let found = find(config);
+    let is_seen = shows_history(config, &found);
+    applicant
+        .has_seen_history
+        .fetch_or(is_seen, Ordering::Relaxed);
+    let found = found.map_err(|(url, error)| failure(url, &error))?;
     if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
         let url = Vec::from_iter(archives(config).map(|(url, _)| url.to_string())).join(" or ");
         return Err(format!(
@@ -162,11 +167,7 @@ fn choose<'a>(
         ));
     }
     let has_history = found.as_ref().is_some_and(|it| it.is_own);
-    if applicant
-        .has_seen_history
-        .fetch_or(has_history, Ordering::Relaxed)
-        && !has_history
-    {
+    if !has_history && applicant.has_seen_history.load(Ordering::Relaxed) {
         return Err(format!(
             "{first} has lost the history that this member has read there; mount it again, or \
              restart this member if that data is given up"
