@@ -146,7 +146,7 @@ async fn send_preview(
 
 fn checks_members(request: MoveRequest, status: &MoveStatusResponse) -> bool {
     let is_cut = matches!(request.verb(), Verb::Cut | Verb::Rehearse);
-    is_cut && !request.force && status.phase() == MovePhase::Following
+    is_cut && status.phase() == MovePhase::Following
 }
 
 /// Sends the verb. For a cut or its rehearsal, checks the members until the leader is done.
@@ -157,11 +157,7 @@ async fn act(
     replicates: bool,
     status: &MoveStatusResponse,
 ) -> Result<MoveResponse, Failure> {
-    let unforced = MoveRequest {
-        force: false,
-        ..request
-    };
-    if !checks_members(unforced, status) {
+    if !checks_members(request, status) {
         return send(client, request, replicates).await;
     }
     if request.force {
