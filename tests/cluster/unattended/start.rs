@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{start_follower, wait_phase};
 use quoin_tests::{http, wait};
 
 use super::ctl;
@@ -166,6 +168,39 @@ async fn a_follower_that_must_authenticate_serves_nobody_until_its_source_does()
     assert!(refusal.contains("the source has none"), "{refusal}");
     let refusal = ctl(&cluster, "move rehearse").unwrap_err();
     assert!(refusal.contains("would lock the clients out"), "{refusal}");
+}
+
+#[tokio::test]
+async fn of_the_copies_with_a_standby_only_a_former_primary_serves_without_authentication() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "secret").unwrap();
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    put(&first, 0, "k", "v").await;
+    let mut second = start_follower(Options::new(1), &first.urls())
+        .await
+        .unwrap();
+    let follow = |source: &Cluster| format!("--follow={}", source.url(0));
+    let third = [follow(&second), "--initial-cluster-token=third".to_owned()];
+    let mut third = Cluster::prepare(Options::new(1).flags(third)).unwrap();
+    third.start_all().unwrap();
+    wait_phase(&third, MovePhase::Following).await.unwrap();
+    let flag = format!("--root-password-file={}", file.path().display());
+    let restart = async |cluster: &mut Cluster, flags: &[&str]| {
+        cluster.terminate(0).await.unwrap();
+        cluster.set_flags(0, flags).unwrap();
+        cluster.start_member(0).unwrap();
+    };
+    restart(&mut second, &[&flag]).await;
+    wait_readiness(&second, 0, "the source has none").await;
+    restart(&mut second, &[]).await;
+    wait_phase(&second, MovePhase::Following).await.unwrap();
+    ctl(&second, "move status --wait").unwrap();
+    ctl(&second, "move cut --yes --max-pause=20s").unwrap();
+    restart(&mut first, &[&flag, &follow(&second)]).await;
+    wait_phase(&first, MovePhase::Following).await.unwrap();
+    let read = async || ctl(&first, "get k --consistency=s");
+    let served = wait::until("a read", wait::DEADLINE, read);
+    served.await.unwrap();
 }
 
 async fn wait_readiness(cluster: &Cluster, member: usize, text: &str) {

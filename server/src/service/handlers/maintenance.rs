@@ -61,7 +61,7 @@ impl MaintenanceService {
                 self.context.metrics.read_source(name)?
             ))
         };
-        let is_pending = self.context.requires_auth && !self.context.auth.is_enforced();
+        let is_pending = self.context.is_auth_pending();
         let pending = is_pending.then(|| format!("{AUTH_PENDING}=1"));
         Vec::from_iter(SPACE_METRICS.into_iter().filter_map(sample).chain(pending)).join(" ")
     }

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use quoin_proto::quoinapipb::AnnounceRequest;
+use quoin_proto::quoinapipb::MovePhase::{Cutting, Open};
 use quoin_state::auth::Identity;
 use tonic::Status;
 
@@ -75,11 +77,17 @@ impl Context {
         }
     }
 
+    /// Whether the operator has asked for authentication, and it is off.
+    pub(crate) fn is_auth_pending(&self) -> bool {
+        self.requires_auth && !self.auth.is_enforced()
+    }
+
     /// Fails if the operator has asked for authentication, and only the source could enable it.
     fn check_source_has_auth(&self) -> Result<(), Status> {
         // A former primary has served before, so its operator has turned authentication off since.
-        let is_copy = || !self.has_own_users() && self.moving.mark().standbys.is_empty();
-        match self.requires_auth && !self.auth.is_enforced() && is_copy() {
+        let has_taken_over = |it: &AnnounceRequest| matches!(it.phase(), Cutting | Open);
+        let was_primary = || self.moving.mark().standbys.iter().any(has_taken_over);
+        match self.is_auth_pending() && !self.has_own_users() && !was_primary() {
             true => Err(status::source_lacks_auth()),
             false => Ok(()),
         }
