@@ -1,10 +1,11 @@
 //! Authentication from the start, and snapshots that prove their series. The chart needs both.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving::{start_follower, wait_phase};
+use quoin_tests::moving::{as_etcd, following, start_follower, wait_phase};
 use quoin_tests::{http, wait};
 
 use super::ctl;
@@ -343,4 +344,38 @@ async fn a_managed_member_reports_a_list_with_which_it_could_not_replace_its_dis
     wait::until_true("the problem", wait::DEADLINE, is_told)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_migration_reports_and_ends_its_watches_when_etcd_turns_authentication_off() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "secret").unwrap();
+    let etcd = as_etcd(Options::new(1)).flags(["--bcrypt-cost=4"]);
+    let etcd = Cluster::start(etcd).await.unwrap();
+    put(&etcd, 0, "k", "first").await;
+    ctl(&etcd, "auth init --user=root:secret").unwrap();
+    let flag = format!("--root-password-file={}", file.path().display());
+    let options = Options::new(1).flags([flag.as_str(), "--follow-user=root:secret"]);
+    let mut quoin = Cluster::prepare(following(options, &etcd.urls())).unwrap();
+    quoin.start_all().unwrap();
+    ctl(&quoin, "move status --wait --user=root:secret").unwrap();
+    let line = format!(
+        "--endpoints={} --user=root:secret watch k --rev=1",
+        quoin.url(0)
+    );
+    let mut watcher = command(&line).spawn().unwrap();
+    let mut events = BufReader::new(watcher.stdout.take().unwrap()).lines();
+    assert!(events.any(|line| line.unwrap() == "first"));
+    ctl(&etcd, "auth disable --user=root:secret").unwrap();
+    let has_ended = || watcher.try_wait().unwrap().is_some();
+    let ended = wait::until_true("the watch's end", wait::DEADLINE, has_ended).await;
+    let _ = watcher.kill();
+    let errors = String::from_utf8(watcher.wait_with_output().unwrap().stderr).unwrap();
+    assert!(
+        ended.is_ok() && errors.contains("the source has none"),
+        "{errors}"
+    );
+    let is_told = || ctl(&quoin, "move status").is_ok_and(|it| it.contains("lock the clients out"));
+    let told = wait::until_true("the problem", wait::DEADLINE, is_told);
+    told.await.unwrap();
 }

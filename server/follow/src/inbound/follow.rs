@@ -335,6 +335,7 @@ impl Following {
         let (mut probes, mut answered) = (VecDeque::new(), Instant::now());
         loop {
             self.source.check_identity()?;
+            session.set_concern(Concern::Space, session.own_obstacles().pop());
             let asked = Instant::now();
             match self.ask_revision(asked).await {
                 Ok((revision, as_of)) => {
@@ -373,7 +374,6 @@ impl Following {
         };
         session.report(problem.filter(|_| follows).as_ref());
         session.set_concern(Concern::OpenPort, session.open_port());
-        session.set_concern(Concern::Space, session.own_obstacles().pop());
         let lag = if follows { status.lag_millis } else { Some(0) };
         Ok((
             status.revision,

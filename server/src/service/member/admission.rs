@@ -83,10 +83,17 @@ impl Context {
     }
 
     /// Fails if the operator has asked for authentication, and only the source could enable it.
-    fn check_source_has_auth(&self) -> Result<(), Status> {
+    pub(in crate::service) fn check_source_has_auth(&self) -> Result<(), Status> {
         // A former primary has served before, so its operator has turned authentication off since.
-        let has_taken_over = |it: &AnnounceRequest| matches!(it.phase(), Cutting | Open);
-        let was_primary = || self.moving.mark().standbys.iter().any(has_taken_over);
+        let was_primary = || {
+            let mark = self.moving.mark();
+            // A standby's own standby can open too, but does not become its source.
+            let has_succeeded = |it: &AnnounceRequest| {
+                matches!(it.phase(), Cutting | Open)
+                    && (mark.source.cluster_id == 0 || mark.source.instance == it.instance)
+            };
+            mark.standbys.iter().any(has_succeeded)
+        };
         match self.is_auth_pending() && !self.has_own_users() && !was_primary() {
             true => Err(status::source_lacks_auth()),
             false => Ok(()),

@@ -91,7 +91,7 @@ async fn wait(client: &Client, timeout: Duration) -> Result<MoveStatusResponse, 
     loop {
         let began = Instant::now();
         let mut reply = client.move_status(MoveStatusRequest {}).await;
-        if let Some(status) = reply.as_mut().ok().filter(|it| ends_wait(it)) {
+        if let Ok(status) = &mut reply {
             members.add_problem(status).await;
         }
         match &reply {

@@ -49,6 +49,8 @@ impl CallerPermit {
     }
 
     fn authorize(&self, call: &Call, range: &KeyRange) -> Result<Option<Identity>, Status> {
+        // The stream was admitted before, and its source may have turned authentication off since.
+        self.context.check_source_has_auth()?;
         let range_end = range.range_end();
         let access = Access::read(range.start(), &range_end);
         let check = |user: Option<&Identity>| self.context.auth.check(user, [access]);
