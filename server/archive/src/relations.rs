@@ -198,22 +198,32 @@ impl Timeline {
         last_of_site(self.storage(), site)
     }
 
-    /// Whether this timeline is the last one of any site.
+    /// The sites whose last timeline is this one.
     ///
     /// # Errors
     /// The storage failed.
     #[doc(hidden)]
-    pub fn has_site(&self) -> Result<bool, Error> {
-        let mut sites = Vec::new();
-        let mut visit = |name: &str, _| sites.extend(site_of(name));
+    pub fn sites(&self) -> Result<Vec<u64>, Error> {
+        let (mut all, mut own) = (Vec::new(), Vec::new());
+        let mut visit = |name: &str, _| all.extend(site_of(name));
         let listed = self.storage().list("", ("site-", "site."), &mut visit);
         listed.map_err(Error::storage("list", "the archive"))?;
-        for site in sites {
+        for site in all {
             if self.last_of_site(site)?.as_deref() == Some(self.id()) {
-                return Ok(true);
+                own.push(site);
             }
         }
-        Ok(false)
+        Ok(own)
+    }
+
+    /// Records that the cluster has left `site`. Every release takes the name for that of a deleted
+    /// timeline, so the host restores no other by itself.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[doc(hidden)]
+    pub fn leave_site(&self, site: u64) -> Result<(), Error> {
+        document::write(self.storage(), &site_document(site), &NO_TIMELINE)
     }
 
     /// Makes this timeline the last one of `site`.
@@ -354,6 +364,8 @@ pub fn last_of_site(storage: &dyn Storage, site: u64) -> Result<Option<String>, 
 pub fn site_document(site: u64) -> String {
     format!("site-{site:016x}.json")
 }
+
+const NO_TIMELINE: &str = "19700101T000000.000Z-00000000";
 
 fn site_of(document: &str) -> Option<u64> {
     let digits = document.strip_prefix("site-")?.strip_suffix(".json")?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::cluster_clock::ClusterClock;
-use quoin_base::config::{ServerConfig, member_id};
+use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::volume::resolved;
 use quoin_duties::archive::{Archive, ArchiveTarget, Figures};
@@ -130,15 +130,10 @@ pub(super) fn prepare(
     let (settings, target) = config.extended().archive.clone().zip(target)?;
     store.start_journal(target.journal_bytes);
     let urls = texts(&config.advertise_peer_urls);
-    let own_site = member_id(&urls, &config.initial_cluster_token, None);
     let mut archive = Archive::new(settings, target, clock, config.force_new_cluster, urls);
     let is_managed = config.extended().manages_membership;
     archive.is_managed = is_managed;
-    archive.sites = match is_managed {
-        true => super::managed::restore_flags::sites(config),
-        // Such a member ignores its list, which may name the hosts that it has replaced.
-        false => vec![own_site],
-    };
+    archive.token.clone_from(&config.initial_cluster_token);
     archive.is_compared = !config.state_digest_interval.is_zero();
     archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quoin_tests::{cluster::Cluster, wait};
+use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, drill, production, start_and_write};
@@ -111,7 +111,7 @@ async fn an_archive_that_is_unmounted_during_its_restore_does_not_start_the_clus
     let (mounted, away) = (site.path("archive"), site.path("share"));
     let unmount = async |_: &Site| fs::rename(&mounted, &away).and(fs::create_dir(&mounted));
     during_restore(&mut site, unmount).await.unwrap();
-    site.wait_logged("has lost the history").await;
+    site.wait_logged("has lost a history").await;
     fs::rename(&away, &mounted).unwrap();
     assert_eq!(site.served().await, "production");
 }
@@ -125,5 +125,90 @@ async fn an_archive_that_is_unmounted_while_it_needs_a_choice_does_not_start_the
     site.wait_logged("has not taken the archive over").await;
     fs::rename(site.path("archive"), site.path("share")).unwrap();
     fs::create_dir_all(site.path("archive")).unwrap();
-    site.wait_logged("has lost the history").await;
+    site.wait_logged("has lost a history").await;
+}
+
+#[tokio::test]
+async fn of_two_sites_that_claim_at_the_same_time_only_one_serves() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    fs::remove_dir_all(&site.cluster.member(0).unwrap().data).unwrap();
+    let mut other = site.prepare_other(&[MANAGED]);
+    let point = "offline-directory-before-identity";
+    let held = format!("{point}=1*sleep(3000);archive-before-object=pause");
+    let mut both = [&mut site.cluster, &mut other];
+    for cluster in &mut both {
+        cluster
+            .start_member_with(0, &[("QUOIN_FAILPOINTS", held.clone())])
+            .unwrap();
+        let (member, line) = (cluster.process(0).unwrap(), format!("failpoint {point}"));
+        member.wait_output(&line, wait::DEADLINE).await.unwrap();
+        member.pause().unwrap();
+    }
+    // Both go on at once when their sleeps have run out.
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    for cluster in &mut both {
+        cluster.process(0).unwrap().resume().unwrap();
+    }
+    let count = |text| {
+        both.iter()
+            .filter(|it| it.logs()[0].1.contains(text))
+            .count()
+    };
+    let is_decided = || count(CLAIMED) + count("restored the archive") == 2;
+    let decided = wait::until_true("both decisions", wait::DEADLINE, is_decided);
+    decided.await.unwrap();
+    assert_eq!(count("restored the archive"), 1);
+}
+
+#[tokio::test]
+async fn an_older_copy_below_the_mount_point_is_not_restored_after_the_archive_was_seen() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let (mounted, older) = (site.path("archive"), site.path("older"));
+    let mut copy = std::process::Command::new("cp");
+    assert!(
+        copy.arg("-a")
+            .args([&mounted, &older])
+            .status()
+            .unwrap()
+            .success()
+    );
+    start_and_write(&mut site.cluster, "later").await;
+    site.cluster.kill_all().unwrap();
+    let _heir = claim(&site);
+    site.lose_disk();
+    site.wait_logged(CLAIMED).await;
+    fs::rename(&mounted, site.path("share")).unwrap();
+    fs::rename(&older, &mounted).unwrap();
+    site.wait_logged("has lost a history").await;
+}
+
+#[tokio::test]
+async fn the_leader_records_its_members_hosts_and_marks_one_that_it_has_removed() {
+    let mut site = Site::start(Options::new(1)).await;
+    let added = site.cluster.grow(0).await.unwrap();
+    let left_counts = async |site: &Site, expected: (usize, usize)| {
+        let counted = wait::until("the sites", wait::DEADLINE, async || {
+            let records = site.objects("json").into_iter();
+            let records = records.filter(|it| it.to_string_lossy().contains("/site-"));
+            let texts = Vec::from_iter(records.filter_map(|it| fs::read_to_string(it).ok()));
+            let left = texts.iter().filter(|it| it.contains("19700101T")).count();
+            ((texts.len(), left) == expected)
+                .then_some(())
+                .ok_or(texts.concat())
+        });
+        counted.await.unwrap();
+    };
+    left_counts(&site, (2, 0)).await;
+    let id = site
+        .cluster
+        .status(added)
+        .await
+        .unwrap()
+        .header
+        .unwrap()
+        .member_id;
+    site.run(&format!("member remove {id:x}"), 0);
+    left_counts(&site, (2, 1)).await;
 }

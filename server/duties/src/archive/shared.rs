@@ -66,9 +66,8 @@ pub struct Archive {
     tied_timeline: Mutex<Option<String>>,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
-    /// This member's host, and all that it lists if it is managed; see
-    /// [`quoin_archive::Timeline::last_of_site`].
-    pub sites: Vec<u64>,
+    /// `--initial-cluster-token`; see [`quoin_archive::Timeline::last_of_site`].
+    pub token: String,
     /// This member has `--manage-membership`, and so may restore the archive.
     pub is_managed: bool,
     /// This member's flags keep it from restoring itself.
@@ -99,7 +98,7 @@ impl Archive {
             is_owner_unconfirmed: false.into(),
             tied_timeline: Mutex::default(),
             peer_urls,
-            sites: Vec::new(),
+            token: String::new(),
             is_managed: false,
             cannot_restore: false,
             is_compared: false,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use quoin_archive::{Followed, Parent, Timeline};
+use quoin_base::config::member_id;
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
@@ -43,16 +44,22 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
 /// Once these hosts are lost, a standby or a restore on other hosts may take the archive over. This
 /// record keeps them from restoring that owner's timeline beside it when they return.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    let (sites, timeline) = (worker.archive.sites.clone(), timeline.clone());
+    // The flags may still name hosts that this cluster has replaced.
+    let (members, token) = (worker.member.node.membership(), &worker.archive.token);
+    let site = |it: &quoin_raft::Member| member_id(&it.peer_urls, token, None);
+    let (sites, timeline) = (Vec::from_iter(members.iter().map(site)), timeline.clone());
     let moving = worker.member.moving.mark();
     // A standby that has never opened leaves no writes behind.
     let has_opened = !moving.follows() || moving.was_standby() || !moving.standbys.is_empty();
     let note = move |_| {
-        for site in sites {
-            let last = timeline.last_of_site(site)?;
-            if last.map_or(has_opened, |id| id != timeline.id()) {
+        let recorded = timeline.sites()?;
+        for &site in sites.iter().filter(|it| !recorded.contains(it)) {
+            if has_opened || timeline.last_of_site(site)?.is_some() {
                 timeline.write_site(site)?;
             }
+        }
+        for &site in recorded.iter().filter(|it| !sites.contains(it)) {
+            timeline.leave_site(site)?;
         }
         Ok(())
     };

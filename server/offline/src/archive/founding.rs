@@ -74,6 +74,9 @@ pub struct History {
     pub newest: Catalog,
     /// The highest revision of any timeline, also of one that has no base yet.
     last_revision: i64,
+    /// The same of the timelines that have a base. It falls only if objects vanish.
+    #[doc(hidden)]
+    pub listed_revision: i64,
     /// Empty if `owner.json` is lost.
     record: Owner,
 }
@@ -108,7 +111,8 @@ impl History {
         let ends = catalogs
             .iter()
             .map(|it| it.end().revision.max(it.first_revision()));
-        let last_revision = ends.fold(last_start, i64::max);
+        let listed_revision = ends.max().unwrap_or(0);
+        let last_revision = listed_revision.max(last_start);
         let id = |catalog: Catalog| catalog.timeline.id().to_owned();
         match choose(catalogs, None, Target::Latest) {
             Ok(it) if it.is_distrusted => Err(FoundingError::Distrusted(id(it))),
@@ -120,6 +124,7 @@ impl History {
                 storage,
                 newest,
                 last_revision,
+                listed_revision,
                 record: owner,
             })),
             Err(ArchiveError::Empty) if last_start > 1 => Err(FoundingError::NoBase(last_start)),
@@ -202,7 +207,7 @@ impl History {
         }
         let mut objects = BTreeSet::from_iter(self.newest.is_superseded.then(|| record(owner)));
         // Either record of a take-over may be lost, or not yet written.
-        let is_elsewhere = !lasts.is_empty() && owner.has_site()?;
+        let is_elsewhere = !lasts.is_empty() && !owner.sites()?.is_empty();
         let formers = self.record.line.split_last().map_or(&[][..], |it| it.1);
         for (id, sites) in lasts {
             let last = Timeline::new(Arc::clone(&self.storage), &id);
@@ -260,6 +265,27 @@ impl History {
             heir.write_claimant(&*self.storage, site)?;
         }
         bequeath(&self.storage, heir)
+    }
+
+    /// Whether no other restore has overwritten the claim of [`Self::take_over`]. Blocks.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[doc(hidden)]
+    pub fn confirm_claim(
+        &self,
+        cluster_id: u64,
+        sites: &[u64],
+    ) -> Result<bool, quoin_archive::Error> {
+        let heir = Owner::read(&*self.storage)?.and_then(|it| it.heir);
+        match (heir, sites.first()) {
+            (Some(heir), _) if heir.cluster_id != cluster_id => return Ok(false),
+            // The loser may have written its name last, and would take the claim for its own.
+            (Some(heir), Some(&site)) => heir.write_claimant(&*self.storage, site)?,
+            // A live owner has dropped the claim, and contests this cluster as it does any copy.
+            _ => {}
+        }
+        Ok(true)
     }
 
     /// The revision at which the restored cluster starts.

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,8 +58,7 @@ pub struct Applicant {
     pub(super) views_of_peers: Mutex<Vec<(String, ArchiveView)>>,
     /// One of the founders of the last decision has `--forbid-empty-cluster`.
     pub(super) is_any_guarded: Mutex<bool>,
-    /// This process has found a history in `--archive`, so an empty one is a missing mount.
-    pub(super) has_seen_history: AtomicBool,
+    pub(super) seen: Arc<super::archive_views::Seen>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,
@@ -126,7 +124,7 @@ impl Applicant {
             view: Mutex::default(),
             views_of_peers: Mutex::default(),
             is_any_guarded: Mutex::default(),
-            has_seen_history: AtomicBool::default(),
+            seen: Arc::default(),
             promise: Mutex::default(),
             // After a silent crash, a peer probes within one election timeout, and dials again
             // only when its old connection has been silent for more than two.

@@ -5,12 +5,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain};
 use quoin_offline::archive::{FoundingError, History};
 
 use super::{applicant::Applicant, sources::archives};
 use crate::service::enrolment_call::ArchiveView;
+
+pub(super) const VANISHED: &str = "has lost a history that this member has read there; mount it \
+    again, or restart all members if that data is given up";
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -47,14 +51,28 @@ pub(super) fn find(config: &ServerConfig) -> Finding<'_> {
     Ok(None)
 }
 
-/// Whether `--archive` has timelines, even if none can be restored without an operator.
-pub(super) fn shows_history(config: &ServerConfig, finding: &Finding<'_>) -> bool {
-    use FoundingError::{Emptied, OwnerMissing};
-    match finding {
-        Ok(found) => found.as_ref().is_some_and(|it| it.is_own),
-        // The timelines are gone already, and the operator gives them up by emptying the archive.
-        Err((_, error)) if matches!(**error, Emptied(_) | OwnerMissing(_)) => false,
-        Err((url, error)) => !error.is_unreadable() && archives(config).next() == Some((url, true)),
+/// The highest revision that this process has found in `--archive`. A mount that goes away leaves
+/// nothing, or uncovers an older copy.
+#[derive(Debug, Default)]
+pub(super) struct Seen(Mutex<Option<i64>>);
+
+impl Seen {
+    /// Notes `finding`, and returns whether a restore of it would lack what an earlier one had.
+    pub(super) fn has_lost(&self, config: &ServerConfig, finding: &Finding<'_>) -> bool {
+        let revision = match finding {
+            Ok(found) => found
+                .as_ref()
+                .filter(|it| it.is_own)
+                .map(|it| it.history.listed_revision),
+            // Timelines that need an operator are a history too.
+            Err((url, error)) => {
+                let is_own = archives(config).next() == Some((url, true));
+                (is_own && !error.is_unreadable()).then_some(0)
+            }
+        };
+        let mut seen = self.0.lock();
+        *seen = revision.max(*seen);
+        finding.is_ok() && revision < *seen
     }
 }
 
@@ -67,8 +85,12 @@ pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {
 }
 
 /// This member's view, and the error behind it. Blocks.
-fn look(config: &ServerConfig) -> (ArchiveView, Option<String>) {
-    let (url, error) = match find(config) {
+fn look(config: &ServerConfig, seen: &Seen) -> (ArchiveView, Option<String>) {
+    let finding = find(config);
+    if seen.has_lost(config, &finding) {
+        return (ArchiveView::Unread, Some(format!("--archive {VANISHED}")));
+    }
+    let (url, error) = match finding {
         Ok(found) => return (view_of(found.as_ref()), None),
         Err(failure) => failure,
     };
@@ -87,7 +109,8 @@ pub(crate) async fn watch_archive(config: &Arc<ServerConfig>, applicant: &Applic
     while archives(config).next().is_some() && applicant.founder_name() != config.name {
         applicant.view.lock().get_or_insert(ArchiveView::Unread);
         let (config, began) = (Arc::clone(config), Instant::now());
-        let looked = blocking::run_at_low_priority("archive", move || look(&config)).await;
+        let seen = Arc::clone(&applicant.seen);
+        let looked = blocking::run_at_low_priority("archive", move || look(&config, &seen)).await;
         let (view, error) = looked.unwrap_or((ArchiveView::Unread, None));
         *applicant.view.lock() = Some(view);
         if !std::mem::replace(&mut has_failed, error.is_some()) && has_failed {

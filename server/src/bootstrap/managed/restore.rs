@@ -1,6 +1,5 @@
 //! The founder's choice between an archive and an empty state.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quoin_base::config::{ArchiveUrl, ServerConfig};
@@ -11,13 +10,14 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views::{Found, doubt, find, shows_history, view_of};
+use super::archive_views::{Found, VANISHED, doubt, find, view_of};
 use super::directory::Directory;
 use super::restore_flags::sites;
 use super::sources::archives;
 use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const CLAIM_PAUSE_MIN: Duration = Duration::from_secs(1);
 const FORBIDDEN: &str = "--forbid-empty-cluster forbids a new cluster, and no --archive has its \
     data; restore a snapshot, or to start anew, from --restore-from or from --follow, drop the \
     flag on all members (the chart's ConfigMap NAME-founded)";
@@ -63,11 +63,7 @@ pub(crate) fn restore(
     };
     let revision = make().map_err(|error| failure(url, &error))?;
     if is_own {
-        check_again(config, url, &history)?;
-        // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
-        if let Err(error) = history.take_over(ids.cluster_id, &sites(config)) {
-            tracing::warn!(error = error_chain(&error), "cannot take the archive over");
-        }
+        claim(config, url, &history, ids.cluster_id)?;
     }
     let published = directory.publish_restore();
     published.map_err(|error| failure(url, &error.into()))?;
@@ -77,6 +73,31 @@ pub(crate) fn restore(
         "restored the archive; writes after its revision are lost"
     );
     Ok(true)
+}
+
+/// No storage checks and writes in one step, so two sites can both claim the archive. Each then
+/// waits until the other's write must have landed, and only the last writer goes on (Fischer).
+fn claim(
+    config: &ServerConfig,
+    url: &ArchiveUrl,
+    history: &History,
+    cluster_id: u64,
+) -> Result<(), String> {
+    let (began, sites) = (Instant::now(), sites(config));
+    check_again(config, url, history)?;
+    // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
+    if let Err(error) = history.take_over(cluster_id, &sites) {
+        tracing::warn!(error = error_chain(&error), "cannot take the archive over");
+        return Ok(());
+    }
+    std::thread::sleep(CLAIM_PAUSE_MIN.max(2 * began.elapsed()));
+    match history.confirm_claim(cluster_id, &sites) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(format!(
+            "{url} was claimed by another restore at the same time"
+        )),
+        Err(error) => Err(failure(url, &error.into())),
+    }
 }
 
 /// A slow restore is a reason for an operator to restore elsewhere, or to promote a standby.
@@ -155,10 +176,9 @@ fn choose<'a>(
     };
     waiting.report(format!("reading {first}"));
     let found = find(config);
-    let is_seen = shows_history(config, &found);
-    applicant
-        .has_seen_history
-        .fetch_or(is_seen, Ordering::Relaxed);
+    if applicant.seen.has_lost(config, &found) {
+        return Err(format!("{first} {VANISHED}"));
+    }
     let found = found.map_err(|(url, error)| failure(url, &error))?;
     if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
         let url = Vec::from_iter(archives(config).map(|(url, _)| url.to_string())).join(" or ");
@@ -166,15 +186,8 @@ fn choose<'a>(
             "{url}: {doubt}; mount the same archive on all members, and check their credentials"
         ));
     }
-    let has_history = found.as_ref().is_some_and(|it| it.is_own);
-    if !has_history && applicant.has_seen_history.load(Ordering::Relaxed) {
-        return Err(format!(
-            "{first} has lost the history that this member has read there; mount it again, or \
-             restart this member if that data is given up"
-        ));
-    }
     // `--restore-from` has only what the cluster began with.
-    if is_guarded && !has_history {
+    if is_guarded && !found.as_ref().is_some_and(|it| it.is_own) {
         return Err(FORBIDDEN.into());
     }
     match (found, &config.extended().restore_from) {
