@@ -379,3 +379,32 @@ async fn a_migration_reports_and_ends_its_watches_when_etcd_turns_authentication
     let told = wait::until_true("the problem", wait::DEADLINE, is_told);
     told.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_former_standby_whose_operator_has_turned_authentication_off_can_switch_over() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "secret").unwrap();
+    let first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = start_follower(Options::new(1), &first.urls())
+        .await
+        .unwrap();
+    ctl(&second, "move cut --yes --max-pause=20s").unwrap();
+    second.terminate(0).await.unwrap();
+    let flag = format!("--root-password-file={}", file.path().display());
+    second.set_flags(0, &[&flag, "--bcrypt-cost=4"]).unwrap();
+    second.start_member(0).unwrap();
+    let disable = async || ctl(&second, "--user=root:secret auth disable");
+    let disabled = wait::until("authentication", wait::DEADLINE, disable);
+    disabled.await.unwrap();
+    let third = [
+        format!("--follow={}", second.url(0)),
+        "--initial-cluster-token=third".to_owned(),
+    ];
+    let mut third = Cluster::prepare(Options::new(1).flags(third)).unwrap();
+    third.start_all().unwrap();
+    ctl(&third, "move status --wait").unwrap();
+    ctl(&third, "move cut --yes --force --max-pause=20s").unwrap();
+    let read = async || ctl(&second, "get k --consistency=s");
+    let served = wait::until("a read", wait::DEADLINE, read);
+    served.await.unwrap();
+}

@@ -89,8 +89,8 @@ impl Context {
             let mark = self.moving.mark();
             // A standby's own standby can open too, but does not become its source.
             let has_succeeded = |it: &AnnounceRequest| {
-                matches!(it.phase(), Cutting | Open)
-                    && (mark.source.cluster_id == 0 || mark.source.instance == it.instance)
+                let is_source = mark.source.cluster_id == 0 || mark.source.instance == it.instance;
+                matches!(it.phase(), Cutting | Open) && (is_source || !mark.follows())
             };
             mark.standbys.iter().any(has_succeeded)
         };
