@@ -183,10 +183,6 @@ async fn a_cluster_does_not_start_empty_while_the_owners_folder_is_away() {
     fs::rename(&folder, site.path("away")).unwrap();
     site.lose_disk();
     site.wait_logged("Put the folder back").await;
-    fs::rename(site.path("archive"), site.path("share")).unwrap();
-    fs::create_dir_all(site.path("archive")).unwrap();
-    site.wait_logged("has lost a history").await;
-    fs::rename(site.path("share"), site.path("archive")).unwrap();
     fs::rename(site.path("away"), folder).unwrap();
     assert_eq!(site.served().await, "production");
 }

@@ -6,6 +6,7 @@ use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, drill, production, start_and_write};
+use crate::client_tls::{command, finish};
 
 const CLAIMED: &str = "another restore has claimed";
 
@@ -163,31 +164,46 @@ async fn of_two_sites_that_claim_at_the_same_time_only_one_serves() {
 
 #[tokio::test]
 async fn an_older_copy_below_the_mount_point_is_not_restored_after_the_archive_was_seen() {
-    let mut site = production().await;
-    site.cluster.kill_all().unwrap();
-    let (mounted, older) = (site.path("archive"), site.path("older"));
-    let mut copy = std::process::Command::new("cp");
-    assert!(
-        copy.arg("-a")
-            .args([&mounted, &older])
-            .status()
-            .unwrap()
-            .success()
-    );
-    start_and_write(&mut site.cluster, "later").await;
-    site.cluster.kill_all().unwrap();
-    let _heir = claim(&site);
-    site.lose_disk();
-    site.wait_logged(CLAIMED).await;
-    fs::rename(&mounted, site.path("share")).unwrap();
-    fs::rename(&older, &mounted).unwrap();
-    site.wait_logged("has lost a history").await;
+    for has_drill in [false, true] {
+        let mut site = production().await;
+        site.cluster.kill_all().unwrap();
+        let (mounted, older) = (site.path("archive"), site.path("older"));
+        let mut copy = std::process::Command::new("cp");
+        assert!(
+            copy.arg("-a")
+                .args([&mounted, &older])
+                .status()
+                .unwrap()
+                .success()
+        );
+        start_and_write(&mut site.cluster, "later").await;
+        site.cluster.kill_all().unwrap();
+        let reason = if has_drill {
+            drill(&site).await;
+            "has not taken the archive over"
+        } else {
+            claim(&site);
+            CLAIMED
+        };
+        site.lose_disk();
+        site.wait_logged(reason).await;
+        fs::rename(&mounted, site.path("share")).unwrap();
+        fs::rename(&older, &mounted).unwrap();
+        site.wait_logged("has lost a history").await;
+    }
 }
 
 #[tokio::test]
 async fn the_leader_records_its_members_hosts_and_marks_one_that_it_has_removed() {
-    let mut site = Site::start(Options::new(1)).await;
-    let added = site.cluster.grow(0).await.unwrap();
+    let mut site = Site::prepare(Options::new(3).flags([MANAGED]));
+    // The leader's regular looks are then further apart than this test waits.
+    for member in 0..3 {
+        site.cluster
+            .set_flags(member, &["--archive-interval=10s"])
+            .unwrap();
+    }
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
     let left_counts = async |site: &Site, expected: (usize, usize)| {
         let counted = wait::until("the sites", wait::DEADLINE, async || {
             let records = site.objects("json").into_iter();
@@ -200,15 +216,40 @@ async fn the_leader_records_its_members_hosts_and_marks_one_that_it_has_removed(
         });
         counted.await.unwrap();
     };
-    left_counts(&site, (2, 0)).await;
-    let id = site
-        .cluster
-        .status(added)
+    left_counts(&site, (3, 0)).await;
+    let removed = match site.cluster.wait_leader().await.unwrap() {
+        2 => 1,
+        _ => 2,
+    };
+    let header = site.cluster.status(removed).await.unwrap().header.unwrap();
+    site.cluster.kill(removed).unwrap();
+    let remove = async || {
+        let line = format!(
+            "--endpoints={} member remove {:x}",
+            site.cluster.url(0),
+            header.member_id
+        );
+        let (status, _, errors) = finish(&mut command(&line), "");
+        (status == 0).then_some(()).ok_or(errors)
+    };
+    wait::until("the removal", wait::DEADLINE, remove)
         .await
-        .unwrap()
-        .header
-        .unwrap()
-        .member_id;
-    site.run(&format!("member remove {id:x}"), 0);
-    left_counts(&site, (2, 1)).await;
+        .unwrap();
+    left_counts(&site, (3, 1)).await;
+}
+
+#[tokio::test]
+async fn hosts_restore_by_their_flags_although_the_member_list_spells_them_otherwise() {
+    let mut site = production().await;
+    let member = site.cluster.members(0).await.unwrap().remove(0);
+    let url = member.peer_urls[0].replace("127.0.0.1", "localhost");
+    site.run(
+        &format!("member update {:x} --peer-urls={url}", member.id),
+        0,
+    );
+    // The next look writes this again, after the sites.
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.wait_object("owner.json").await;
+    site.lose_disk();
+    assert_eq!(site.served().await, "production");
 }

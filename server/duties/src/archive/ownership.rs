@@ -16,6 +16,8 @@ use super::{error::Error, latecomers, notes::Standing, source, standby, worker::
 /// The leader looks at the owner and the other timelines after this many intervals.
 const INTERVALS_PER_LOOK: u32 = 6;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A poll costs less than a wake-up at every applied entry.
+const MEMBERS_PAUSE: Duration = Duration::from_secs(1);
 
 /// A live owner drops an heir that has no base after this many looks.
 const HEIR_LOOKS_MAX: u32 = 60;
@@ -79,6 +81,8 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         worker.settled_chain().await;
         let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
         let recorded = stage(&member.moving.mark());
+        let members = || member.cluster.members(member.node.membership());
+        let recorded_members = members();
         let looked = async {
             let (mut standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
@@ -107,11 +111,18 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         } else {
             (failures_count, failing) = (0, None);
         }
+        // An operator may soon wipe a removed host, which must not restore the archive.
+        let members_change = async {
+            while members() == recorded_members {
+                sleep(MEMBERS_PAUSE).await;
+            }
+        };
         // A deposed cluster uploads nothing more, so only a look records its phase.
         tokio::select! {
             biased;
             () = sleep(period(worker)) => {}
             () = member.moving.wait_for(|mark| stage(mark) != recorded) => {}
+            () = members_change => {}
         }
     }
 }

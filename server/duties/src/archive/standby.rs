@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quoin_archive::{Followed, Parent, Timeline};
 use quoin_base::config::member_id;
 use quoin_proto::quoinapipb::MovePhase;
+use quoin_raft::Member;
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 
@@ -44,10 +45,12 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
 /// Once these hosts are lost, a standby or a restore on other hosts may take the archive over. This
 /// record keeps them from restoring that owner's timeline beside it when they return.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    // The flags may still name hosts that this cluster has replaced.
-    let (members, token) = (worker.member.node.membership(), &worker.archive.token);
-    let site = |it: &quoin_raft::Member| member_id(&it.peer_urls, token, None);
-    let (sites, timeline) = (Vec::from_iter(members.iter().map(site)), timeline.clone());
+    let (members, timeline) = (worker.member.node.membership(), timeline.clone());
+    let site = |it: &Member| member_id(&it.peer_urls, &worker.archive.token, None);
+    let (sites, occupied) = (
+        own_sites(worker, &members),
+        Vec::from_iter(members.iter().map(site)),
+    );
     let moving = worker.member.moving.mark();
     // A standby that has never opened leaves no writes behind.
     let has_opened = !moving.follows() || moving.was_standby() || !moving.standbys.is_empty();
@@ -58,12 +61,34 @@ pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<()
                 timeline.write_site(site)?;
             }
         }
-        for &site in recorded.iter().filter(|it| !sites.contains(it)) {
+        for &site in recorded
+            .iter()
+            .filter(|it| !sites.contains(it) && !occupied.contains(it))
+        {
             timeline.leave_site(site)?;
         }
         Ok(())
     };
     worker.run(note).await
+}
+
+/// Empty hosts know only their flags, so those name the sites. But flags may be left over from
+/// hosts that this cluster has replaced, so the member list must confirm them.
+fn own_sites(worker: &Worker, members: &[Member]) -> Vec<u64> {
+    let (archive, member) = (&worker.archive, &worker.member);
+    if archive.is_managed {
+        let published = member.cluster.members(members.to_vec());
+        let listed = archive.listed_sites.iter();
+        let joined = listed.filter(|(name, _)| published.iter().any(|it| it.name == *name));
+        return joined.map(|(_, site)| *site).collect();
+    }
+    let own = members.iter().find(|it| it.id == member.member_id);
+    let confirmed = own.filter(|it| {
+        it.peer_urls
+            .iter()
+            .any(|url| archive.peer_urls.contains(url))
+    });
+    Vec::from_iter(confirmed.map(|_| member_id(&archive.peer_urls, &archive.token, None)))
 }
 
 /// The timeline which records that this cluster had left its writes to a standby, if it takes them

@@ -9,7 +9,7 @@ use quoin_archive::{Heir, Owner, Parent, RestorePoint, Storage, Timeline};
 use quoin_archive::{last_of_site, site_document};
 use quoin_base::config::ServerConfig;
 
-use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
+use super::{ArchiveError, Catalog, Past, Reader, Role, Seen, Target, bequeath, choose};
 use crate::founder::Founder;
 use crate::identity::Ids;
 use crate::progress::Told;
@@ -56,6 +56,9 @@ pub enum FoundingError {
     /// The timelines may still be on their way, or an operator has deleted them.
     #[error("it has no timeline, but {0} records that these hosts have written one")]
     Emptied(String),
+    /// The mount has gone away, or an operator has deleted objects.
+    #[error("it has lost a history that this member has read there, of timeline {0}")]
+    Vanished(String),
 }
 
 impl FoundingError {
@@ -74,9 +77,6 @@ pub struct History {
     pub newest: Catalog,
     /// The highest revision of any timeline, also of one that has no base yet.
     last_revision: i64,
-    /// The same of the timelines that have a base. It falls only if objects vanish.
-    #[doc(hidden)]
-    pub listed_revision: i64,
     /// Empty if `owner.json` is lost.
     record: Owner,
 }
@@ -87,6 +87,13 @@ impl History {
     /// # Errors
     /// The storage fails, or an operator must choose the timeline.
     pub fn find(storage: Arc<dyn Storage>) -> Result<Option<Self>, FoundingError> {
+        Self::find_after(storage, &mut Seen::default())
+    }
+
+    fn find_after(
+        storage: Arc<dyn Storage>,
+        seen: &mut Seen,
+    ) -> Result<Option<Self>, FoundingError> {
         let owner = Owner::read(&*storage)?.unwrap_or_default();
         let mut last_start = owner.heir.as_ref().map_or(0, |heir| heir.first_revision);
         let mut catalogs = Catalog::read_all(&storage)?;
@@ -94,6 +101,7 @@ impl History {
             // An archive of 0.7.1 names no owner, and one short listing must not hide it.
             catalogs = Catalog::read_all(&storage)?;
         }
+        seen.note(&catalogs)?;
         for timeline in owner.all_timelines(&storage)? {
             if catalogs.iter().all(|it| it.timeline.id() != timeline.id()) {
                 let head = match timeline.head() {
@@ -111,8 +119,7 @@ impl History {
         let ends = catalogs
             .iter()
             .map(|it| it.end().revision.max(it.first_revision()));
-        let listed_revision = ends.max().unwrap_or(0);
-        let last_revision = listed_revision.max(last_start);
+        let last_revision = ends.fold(last_start, i64::max);
         let id = |catalog: Catalog| catalog.timeline.id().to_owned();
         match choose(catalogs, None, Target::Latest) {
             Ok(it) if it.is_distrusted => Err(FoundingError::Distrusted(id(it))),
@@ -124,7 +131,6 @@ impl History {
                 storage,
                 newest,
                 last_revision,
-                listed_revision,
                 record: owner,
             })),
             Err(ArchiveError::Empty) if last_start > 1 => Err(FoundingError::NoBase(last_start)),
@@ -136,13 +142,14 @@ impl History {
     /// Like [`Self::find`], for the archive to which the hosts `sites` upload. Blocks.
     ///
     /// # Errors
-    /// Also if it has lost the timelines that they have written.
+    /// Also if it has lost the timelines that they have written, or a part of those `seen`.
     #[doc(hidden)]
     pub fn find_of(
         storage: Arc<dyn Storage>,
         sites: &[u64],
+        seen: &mut Seen,
     ) -> Result<Option<Self>, FoundingError> {
-        let found = Self::find(Arc::clone(&storage))?;
+        let found = Self::find_after(Arc::clone(&storage), seen)?;
         for &site in sites.iter().filter(|_| found.is_none()) {
             if last_of_site(&*storage, site)?.is_some() {
                 return Err(FoundingError::Emptied(site_document(site)));
@@ -278,14 +285,12 @@ impl History {
         sites: &[u64],
     ) -> Result<bool, quoin_archive::Error> {
         let heir = Owner::read(&*self.storage)?.and_then(|it| it.heir);
-        match (heir, sites.first()) {
-            (Some(heir), _) if heir.cluster_id != cluster_id => return Ok(false),
-            // The loser may have written its name last, and would take the claim for its own.
-            (Some(heir), Some(&site)) => heir.write_claimant(&*self.storage, site)?,
-            // A live owner has dropped the claim, and contests this cluster as it does any copy.
-            _ => {}
-        }
-        Ok(true)
+        // A live owner has dropped the claim, and contests this cluster as it does any copy.
+        let Some((heir, &site)) = heir.zip(sites.first()) else {
+            return Ok(true);
+        };
+        // A slow write of the heir may have replaced one whose restore has gone on.
+        Ok(heir.cluster_id == cluster_id && !heir.has_other_claimant(&*self.storage, site)?)
     }
 
     /// The revision at which the restored cluster starts.

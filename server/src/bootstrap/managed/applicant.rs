@@ -58,7 +58,8 @@ pub struct Applicant {
     pub(super) views_of_peers: Mutex<Vec<(String, ArchiveView)>>,
     /// One of the founders of the last decision has `--forbid-empty-cluster`.
     pub(super) is_any_guarded: Mutex<bool>,
-    pub(super) seen: Arc<super::archive_views::Seen>,
+    /// Locked during a listing of `--archive`, on a thread that may block.
+    pub(super) seen: Arc<Mutex<quoin_offline::archive::Seen>>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,

@@ -8,13 +8,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain};
-use quoin_offline::archive::{FoundingError, History};
+use quoin_offline::archive::{FoundingError, History, Seen};
 
-use super::{applicant::Applicant, sources::archives};
+use super::{applicant::Applicant, restore_flags::sites, sources::archives};
 use crate::service::enrolment_call::ArchiveView;
-
-pub(super) const VANISHED: &str = "has lost a history that this member has read there; mount it \
-    again, or restart all members if that data is given up";
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -29,17 +26,19 @@ pub(super) struct Found<'a> {
     pub(super) history: History,
 }
 
-type Finding<'a> = Result<Option<Found<'a>>, (&'a ArchiveUrl, Box<FoundingError>)>;
-
-/// What this member would restore. Blocks.
-pub(super) fn find(config: &ServerConfig) -> Finding<'_> {
+/// What this member would restore. `seen` has its earlier listings of `--archive`. Blocks.
+pub(super) fn find<'a>(
+    config: &'a ServerConfig,
+    seen: &Mutex<Seen>,
+) -> Result<Option<Found<'a>>, (&'a ArchiveUrl, Box<FoundingError>)> {
     for (url, is_own) in archives(config) {
-        let sites = if is_own {
-            super::restore_flags::sites(config)
-        } else {
-            Vec::new()
+        let find = || {
+            let storage = quoin_archive::storage::open(url)?;
+            match is_own {
+                true => History::find_of(storage, &sites(config), &mut seen.lock()),
+                false => History::find(storage),
+            }
         };
-        let find = || History::find_of(quoin_archive::storage::open(url)?, &sites);
         if let Some(history) = find().map_err(|error| (url, error.into()))? {
             return Ok(Some(Found {
                 url,
@@ -51,31 +50,6 @@ pub(super) fn find(config: &ServerConfig) -> Finding<'_> {
     Ok(None)
 }
 
-/// The highest revision that this process has found in `--archive`. A mount that goes away leaves
-/// nothing, or uncovers an older copy.
-#[derive(Debug, Default)]
-pub(super) struct Seen(Mutex<Option<i64>>);
-
-impl Seen {
-    /// Notes `finding`, and returns whether a restore of it would lack what an earlier one had.
-    pub(super) fn has_lost(&self, config: &ServerConfig, finding: &Finding<'_>) -> bool {
-        let revision = match finding {
-            Ok(found) => found
-                .as_ref()
-                .filter(|it| it.is_own)
-                .map(|it| it.history.listed_revision),
-            // Timelines that need an operator are a history too.
-            Err((url, error)) => {
-                let is_own = archives(config).next() == Some((url, true));
-                (is_own && !error.is_unreadable()).then_some(0)
-            }
-        };
-        let mut seen = self.0.lock();
-        *seen = revision.max(*seen);
-        finding.is_ok() && revision < *seen
-    }
-}
-
 pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {
     found.map_or(ArchiveView::Nothing, |it| ArchiveView::History {
         is_own: it.is_own,
@@ -85,12 +59,8 @@ pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {
 }
 
 /// This member's view, and the error behind it. Blocks.
-fn look(config: &ServerConfig, seen: &Seen) -> (ArchiveView, Option<String>) {
-    let finding = find(config);
-    if seen.has_lost(config, &finding) {
-        return (ArchiveView::Unread, Some(format!("--archive {VANISHED}")));
-    }
-    let (url, error) = match finding {
+fn look(config: &ServerConfig, seen: &Mutex<Seen>) -> (ArchiveView, Option<String>) {
+    let (url, error) = match find(config, seen) {
         Ok(found) => return (view_of(found.as_ref()), None),
         Err(failure) => failure,
     };

@@ -10,7 +10,7 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views::{Found, VANISHED, doubt, find, view_of};
+use super::archive_views::{Found, doubt, find, view_of};
 use super::directory::Directory;
 use super::restore_flags::sites;
 use super::sources::archives;
@@ -63,7 +63,7 @@ pub(crate) fn restore(
     };
     let revision = make().map_err(|error| failure(url, &error))?;
     if is_own {
-        claim(config, url, &history, ids.cluster_id)?;
+        claim(config, applicant, url, &history, ids.cluster_id)?;
     }
     let published = directory.publish_restore();
     published.map_err(|error| failure(url, &error.into()))?;
@@ -79,12 +79,13 @@ pub(crate) fn restore(
 /// waits until the other's write must have landed, and only the last writer goes on (Fischer).
 fn claim(
     config: &ServerConfig,
+    applicant: &Applicant,
     url: &ArchiveUrl,
     history: &History,
     cluster_id: u64,
 ) -> Result<(), String> {
     let (began, sites) = (Instant::now(), sites(config));
-    check_again(config, url, history)?;
+    check_again(config, applicant, url, history)?;
     // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
     if let Err(error) = history.take_over(cluster_id, &sites) {
         tracing::warn!(error = error_chain(&error), "cannot take the archive over");
@@ -101,8 +102,13 @@ fn claim(
 }
 
 /// A slow restore is a reason for an operator to restore elsewhere, or to promote a standby.
-fn check_again(config: &ServerConfig, url: &ArchiveUrl, restored: &History) -> Result<(), String> {
-    let found = find(config).map_err(|(url, error)| failure(url, &error))?;
+fn check_again(
+    config: &ServerConfig,
+    applicant: &Applicant,
+    url: &ArchiveUrl,
+    restored: &History,
+) -> Result<(), String> {
+    let found = find(config, &applicant.seen).map_err(|(url, error)| failure(url, &error))?;
     match found.filter(|it| it.is_own && it.history.newest.id() == restored.newest.id()) {
         Some(Found { history, .. }) => check_other_side(config, url, true, &history),
         None => Err(format!(
@@ -175,11 +181,7 @@ fn choose<'a>(
         };
     };
     waiting.report(format!("reading {first}"));
-    let found = find(config);
-    if applicant.seen.has_lost(config, &found) {
-        return Err(format!("{first} {VANISHED}"));
-    }
-    let found = found.map_err(|(url, error)| failure(url, &error))?;
+    let found = find(config, &applicant.seen).map_err(|(url, error)| failure(url, &error))?;
     if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
         let url = Vec::from_iter(archives(config).map(|(url, _)| url.to_string())).join(" or ");
         return Err(format!(
@@ -218,6 +220,9 @@ fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
         }
         FoundingError::Emptied(_) => {
             format!("{error}. Put the rest back, or remove site-*.json if that data is given up")
+        }
+        FoundingError::Vanished(_) => {
+            format!("{error}. Mount it again, or restart all members if that data is given up")
         }
         FoundingError::Distrusted(_) => format!(
             "{error}, so its data may be wrong. If there is a standby, consider promoting it. To \
