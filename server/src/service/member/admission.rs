@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use quoin_proto::quoinapipb::AnnounceRequest;
-use quoin_proto::quoinapipb::MovePhase::{Cutting, Open};
 use quoin_state::auth::Identity;
 use tonic::Status;
 
@@ -85,15 +83,7 @@ impl Context {
     /// Fails if the operator has asked for authentication, and only the source could enable it.
     pub(in crate::service) fn check_source_has_auth(&self) -> Result<(), Status> {
         // A former primary has served before, so its operator has turned authentication off since.
-        let was_primary = || {
-            let mark = self.moving.mark();
-            // A standby's own standby can open too, but does not become its source.
-            let has_succeeded = |it: &AnnounceRequest| {
-                let is_source = mark.source.cluster_id == 0 || mark.source.instance == it.instance;
-                matches!(it.phase(), Cutting | Open) && (is_source || !mark.follows())
-            };
-            mark.standbys.iter().any(has_succeeded)
-        };
+        let was_primary = || self.moving.mark().was_primary();
         match self.is_auth_pending() && !self.has_own_users() && !was_primary() {
             true => Err(status::source_lacks_auth()),
             false => Ok(()),

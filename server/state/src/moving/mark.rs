@@ -110,6 +110,17 @@ impl MoveMark {
         self.cuts_count > 0 && !self.is_of_etcd()
     }
 
+    /// Whether a standby has taken this cluster's writes over, or is doing so.
+    pub fn was_primary(&self) -> bool {
+        let has_handed_over = matches!(self.phase(), MovePhase::Fenced | MovePhase::Deposed);
+        // A standby's own standby can open too, but does not become its source.
+        self.standbys.iter().any(|it| {
+            let is_source = self.source.cluster_id == 0 || self.source.instance == it.instance;
+            matches!(it.phase(), MovePhase::Cutting | MovePhase::Open)
+                && (is_source || has_handed_over)
+        })
+    }
+
     /// Whether another cluster could be promoted in this one's place. After a switchover the old
     /// primary could, even if it has never called.
     pub fn has_had_standby(&self) -> bool {
@@ -229,6 +240,44 @@ impl MoveMark {
                 self.enter(Deposed);
             }
             _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning};
+    use super::*;
+
+    #[test]
+    fn only_a_cluster_that_a_standby_has_succeeded_was_a_primary() {
+        let (none, etcd, other, successor) = ((0, 0), (1, 0), (2, 5), (3, 7));
+        for (phase, (cluster_id, instance), standby_phase, expected) in [
+            (Fenced, none, Cutting, true),
+            (Fenced, etcd, Cutting, true),
+            (Deposed, other, Open, true),
+            (Following, successor, Open, true),
+            (Following, other, Following, false),
+            (Following, other, Open, false),
+            (Open, etcd, Open, false),
+            (Returning, etcd, Open, false),
+        ] {
+            let standby = AnnounceRequest {
+                instance: successor.1,
+                phase: standby_phase.into(),
+                ..AnnounceRequest::default()
+            };
+            let mark = MoveMark {
+                phase: phase.into(),
+                source: SourceId {
+                    cluster_id,
+                    instance,
+                    ..SourceId::default()
+                },
+                standbys: vec![standby],
+                ..MoveMark::default()
+            };
+            assert_eq!(mark.was_primary(), expected, "{mark:?}");
         }
     }
 }
