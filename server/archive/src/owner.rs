@@ -68,6 +68,14 @@ impl Heir {
         document::write(storage, CLAIMANT_NAME, &(member_id, self.origin))
     }
 
+    /// The member id and the origin of the last call of [`Self::write_claimant`].
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn claimant(storage: &dyn Storage) -> Result<Option<(u64, Option<u64>)>, Error> {
+        document::read(storage, CLAIMANT_NAME)
+    }
+
     /// Whether [`Self::write_claimant`] was last called for `member_id` and this heir's data.
     ///
     /// # Errors

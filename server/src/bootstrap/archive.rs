@@ -134,10 +134,6 @@ pub(super) fn prepare(
     let is_managed = config.extended().manages_membership;
     archive.is_managed = is_managed;
     archive.token.clone_from(&config.initial_cluster_token);
-    let names = config.initial_cluster.iter().map(|it| it.name.clone());
-    archive.listed_sites = names
-        .zip(super::managed::restore_flags::sites(config))
-        .collect();
     archive.is_compared = !config.state_digest_interval.is_zero();
     archive.cannot_restore = is_managed && !can_restore_log(config);
     if archive.cannot_restore {

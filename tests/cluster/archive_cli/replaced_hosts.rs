@@ -253,3 +253,37 @@ async fn hosts_restore_by_their_flags_although_the_member_list_spells_them_other
     site.lose_disk();
     assert_eq!(site.served().await, "production");
 }
+
+#[tokio::test]
+async fn the_host_whose_volume_has_moved_to_another_one_waits() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let mut moved = site.prepare_other(&[MANAGED]);
+    let volume = |cluster: &Cluster| cluster.member(0).unwrap().data.clone();
+    fs::rename(volume(&site.cluster), volume(&moved)).unwrap();
+    start_and_write(&mut moved, "moved").await;
+    let is_marked = |path: &std::path::PathBuf| {
+        fs::read_to_string(path).is_ok_and(|it| it.contains("19700101T"))
+    };
+    let has_left = || site.objects("json").iter().any(is_marked);
+    let left = wait::until_true("the mark", wait::DEADLINE, has_left);
+    left.await.unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("or to other hosts").await;
+}
+
+#[tokio::test]
+async fn a_restore_gives_way_to_an_operator_whose_claim_it_has_replaced() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let _heir = claim(&site);
+    // What a late write of an unattended restore leaves.
+    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
+    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let mut owner = quoin_archive::Owner::read(&*storage).unwrap().unwrap();
+    let heir = owner.heir.as_mut().unwrap();
+    (heir.is_presumed, heir.origin) = (true, None);
+    owner.write(&*storage).unwrap();
+    site.lose_disk();
+    site.wait_logged(CLAIMED).await;
+}

@@ -81,8 +81,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         worker.settled_chain().await;
         let stage = |mark: &MoveMark| (mark.epoch, mark.standbys.is_empty());
         let recorded = stage(&member.moving.mark());
-        let members = || member.cluster.members(member.node.membership());
-        let recorded_members = members();
+        let recorded_members = member.node.membership();
         let looked = async {
             let (mut standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
@@ -113,7 +112,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         }
         // An operator may soon wipe a removed host, which must not restore the archive.
         let members_change = async {
-            while members() == recorded_members {
+            while member.node.membership() == recorded_members {
                 sleep(MEMBERS_PAUSE).await;
             }
         };

@@ -68,8 +68,6 @@ pub struct Archive {
     pub(super) peer_urls: Vec<String>,
     /// `--initial-cluster-token`; see [`quoin_archive::Timeline::last_of_site`].
     pub token: String,
-    /// The name and the site of each entry of `--initial-cluster`.
-    pub listed_sites: Vec<(String, u64)>,
     /// This member has `--manage-membership`, and so may restore the archive.
     pub is_managed: bool,
     /// This member's flags keep it from restoring itself.
@@ -101,7 +99,6 @@ impl Archive {
             tied_timeline: Mutex::default(),
             peer_urls,
             token: String::new(),
-            listed_sites: Vec::new(),
             is_managed: false,
             cannot_restore: false,
             is_compared: false,

@@ -45,12 +45,7 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
 /// Once these hosts are lost, a standby or a restore on other hosts may take the archive over. This
 /// record keeps them from restoring that owner's timeline beside it when they return.
 pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    let (members, timeline) = (worker.member.node.membership(), timeline.clone());
-    let site = |it: &Member| member_id(&it.peer_urls, &worker.archive.token, None);
-    let (sites, occupied) = (
-        own_sites(worker, &members),
-        Vec::from_iter(members.iter().map(site)),
-    );
+    let (sites, timeline) = (own_sites(worker), timeline.clone());
     let moving = worker.member.moving.mark();
     // A standby that has never opened leaves no writes behind.
     let has_opened = !moving.follows() || moving.was_standby() || !moving.standbys.is_empty();
@@ -61,10 +56,7 @@ pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<()
                 timeline.write_site(site)?;
             }
         }
-        for &site in recorded
-            .iter()
-            .filter(|it| !sites.contains(it) && !occupied.contains(it))
-        {
+        for &site in recorded.iter().filter(|it| !sites.contains(it)) {
             timeline.leave_site(site)?;
         }
         Ok(())
@@ -72,23 +64,23 @@ pub(super) async fn note_site(worker: &Worker, timeline: &Timeline) -> Result<()
     worker.run(note).await
 }
 
-/// Empty hosts know only their flags, so those name the sites. But flags may be left over from
-/// hosts that this cluster has replaced, so the member list must confirm them.
-fn own_sites(worker: &Worker, members: &[Member]) -> Vec<u64> {
+/// The sites of the member list. `--initial-cluster` may still name hosts that were replaced.
+fn own_sites(worker: &Worker) -> Vec<u64> {
     let (archive, member) = (&worker.archive, &worker.member);
-    if archive.is_managed {
-        let published = member.cluster.members(members.to_vec());
-        let listed = archive.listed_sites.iter();
-        let joined = listed.filter(|(name, _)| published.iter().any(|it| it.name == *name));
-        return joined.map(|(_, site)| *site).collect();
-    }
-    let own = members.iter().find(|it| it.id == member.member_id);
-    let confirmed = own.filter(|it| {
-        it.peer_urls
-            .iter()
-            .any(|url| archive.peer_urls.contains(url))
-    });
-    Vec::from_iter(confirmed.map(|_| member_id(&archive.peer_urls, &archive.token, None)))
+    let site = |urls: &[String]| member_id(urls, &archive.token, None);
+    let flagged = site(&archive.peer_urls);
+    let site_of = |it: &Member| match site(&it.peer_urls) {
+        listed if it.id != member.member_id || listed == flagged => Some(listed),
+        // The volume was moved, or one of the two URLs is outdated. A managed member restores by
+        // its flags. Those of an unmanaged one may be left over from a host that it has replaced.
+        _ => archive.is_managed.then_some(flagged),
+    };
+    member
+        .node
+        .membership()
+        .iter()
+        .filter_map(site_of)
+        .collect()
 }
 
 /// The timeline which records that this cluster had left its writes to a standby, if it takes them

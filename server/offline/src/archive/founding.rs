@@ -240,12 +240,21 @@ impl History {
             return Ok(false);
         };
         // These hosts may have been lost again, or killed before their member was complete.
-        for &site in sites.iter().filter(|_| heir.is_presumed) {
-            if !heir.has_other_claimant(&*self.storage, site)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(!heir.is_presumed || self.has_foreign_claimant(&heir, sites)?)
+    }
+
+    /// Whether the last claim beside the presumed `heir` is of an operator, or of other hosts.
+    fn has_foreign_claimant(
+        &self,
+        heir: &Heir,
+        sites: &[u64],
+    ) -> Result<bool, quoin_archive::Error> {
+        Ok(match Heir::claimant(&*self.storage)? {
+            Some((site, None)) => !sites.contains(&site),
+            // A forced start becomes an heir with a timeline, and leaves an old claimant alone.
+            Some((_, Some(_))) => heir.timeline.is_none(),
+            None => false,
+        })
     }
 
     /// Names the cluster that the hosts `sites` have restored as the archive's next owner. A live
@@ -286,11 +295,11 @@ impl History {
     ) -> Result<bool, quoin_archive::Error> {
         let heir = Owner::read(&*self.storage)?.and_then(|it| it.heir);
         // A live owner has dropped the claim, and contests this cluster as it does any copy.
-        let Some((heir, &site)) = heir.zip(sites.first()) else {
+        let Some(heir) = heir else {
             return Ok(true);
         };
         // A slow write of the heir may have replaced one whose restore has gone on.
-        Ok(heir.cluster_id == cluster_id && !heir.has_other_claimant(&*self.storage, site)?)
+        Ok(heir.cluster_id == cluster_id && !self.has_foreign_claimant(&heir, sites)?)
     }
 
     /// The revision at which the restored cluster starts.
