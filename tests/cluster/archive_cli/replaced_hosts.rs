@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quoin_offline::archive::History;
 use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
@@ -286,4 +287,22 @@ async fn a_restore_gives_way_to_an_operator_whose_claim_it_has_replaced() {
     owner.write(&*storage).unwrap();
     site.lose_disk();
     site.wait_logged(CLAIMED).await;
+}
+
+#[tokio::test]
+async fn a_take_over_during_the_pause_of_a_claim_undoes_that_claim() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
+    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let history = History::find(storage).unwrap().unwrap();
+    history.take_over(1, &[2]).unwrap();
+    assert!(history.confirm_claim(1, &[2]).unwrap());
+    let mut heir = claim(&site);
+    // As if the first writes of the claim had been slow.
+    history.take_over(1, &[2]).unwrap();
+    assert!(!history.confirm_claim(1, &[2]).unwrap());
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+    assert!(!history.confirm_claim(1, &[2]).unwrap());
 }

@@ -257,8 +257,8 @@ impl History {
         })
     }
 
-    /// Names the cluster that the hosts `sites` have restored as the archive's next owner. A live
-    /// owner contests that. Blocks.
+    /// Names the cluster that the hosts `sites` have restored as the archive's next owner, unless
+    /// another has claimed it since the listing. A live owner contests that. Blocks.
     ///
     /// # Errors
     /// The storage failed.
@@ -280,10 +280,17 @@ impl History {
         if let Some(&site) = sites.first() {
             heir.write_claimant(&*self.storage, site)?;
         }
-        bequeath(&self.storage, heir)
+        // Those writes may have been slow. `confirm_claim` then finds what has come in between.
+        let present = Owner::read(&*self.storage)?.unwrap_or_default();
+        let is_known = |id| [self.record.timeline(), Some(self.newest.id())].contains(&Some(id));
+        let has_new_heir = present.heir.is_some() && present.heir != self.record.heir;
+        match has_new_heir || !present.timeline().is_none_or(is_known) {
+            true => Ok(()),
+            false => bequeath(&self.storage, heir),
+        }
     }
 
-    /// Whether no other restore has overwritten the claim of [`Self::take_over`]. Blocks.
+    /// Whether no other restore or take-over has replaced the claim of [`Self::take_over`]. Blocks.
     ///
     /// # Errors
     /// The storage failed.
@@ -293,9 +300,12 @@ impl History {
         cluster_id: u64,
         sites: &[u64],
     ) -> Result<bool, quoin_archive::Error> {
-        let heir = Owner::read(&*self.storage)?.and_then(|it| it.heir);
+        let owner = Owner::read(&*self.storage)?.unwrap_or_default();
+        if owner.timeline().is_some_and(|id| id != self.newest.id()) {
+            return Ok(false);
+        }
         // A live owner has dropped the claim, and contests this cluster as it does any copy.
-        let Some(heir) = heir else {
+        let Some(heir) = owner.heir else {
             return Ok(true);
         };
         // A slow write of the heir may have replaced one whose restore has gone on.
