@@ -15,6 +15,8 @@ use crate::{notes::Note, rival, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
+/// A few of the probes with which a standby measures its lag.
+pub(crate) const CURRENT_MILLIS_MAX: u64 = 5000;
 const SETTLED: &str = "-";
 
 /// Runs until dropped. `on_release` is called whenever the source has given the writes up.
@@ -189,11 +191,11 @@ async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
     Ok(takes_writes(local, &status))
 }
 
-/// Whether a healthy standby of this cluster's id has a revision that this cluster has not made.
+/// Whether a healthy copy that seems to be this cluster's has a revision that it has not made.
 async fn follows_twin(local: &Local, status: &MoveStatusResponse) -> bool {
     let is_ahead = || status.revision > local.revision();
     status.phase() == MovePhase::Following
-        && status.source_cluster_id == local.cluster_id
+        && names_us(local, status.source_cluster_id)
         && status.problem.is_empty()
         && is_ahead()
         // Another member may feed it, and apply sooner than this one.
@@ -204,13 +206,33 @@ async fn follows_twin(local: &Local, status: &MoveStatusResponse) -> bool {
 /// Whether the cluster with `status` takes writes, or gets them from a third one.
 fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
-    let (followed, mark) = (status.source_cluster_id, local.mark());
-    let follows_us = [0, local.cluster_id].contains(&followed) || mark.has_standby(followed);
+    let followed = status.source_cluster_id;
+    let follows_us = followed == 0 || names_us(local, followed) && !misses_promotion(local, status);
     match status.phase() {
         MovePhase::None | Open | Returning => true,
         Seeding | Following | Cutting => !follows_us,
         Fenced | Deposed => false,
     }
+}
+
+/// Whether `cluster_id` is that of this cluster or of a standby. That proves nothing: a clone has
+/// the same id, and a former standby may be a primary by now.
+fn names_us(local: &Local, cluster_id: u64) -> bool {
+    cluster_id == local.cluster_id || local.mark().has_standby(cluster_id)
+}
+
+/// Whether a copy is current with its writer, but lacks the revisions that this promotion skipped.
+fn misses_promotion(local: &Local, status: &MoveStatusResponse) -> bool {
+    let mark = local.mark();
+    // The promotion has compacted past its bump. A true copy can lag behind a later compaction too,
+    // but not by half of that way.
+    let halfway = mark.cut_revision.midpoint(local.store.compact_revision());
+    mark.is_promoted
+        && status.phase() == MovePhase::Following
+        && status
+            .lag_millis
+            .is_some_and(|lag| lag < CURRENT_MILLIS_MAX)
+        && status.revision < halfway
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.

@@ -16,3 +16,4 @@ mod split_source;
 mod standby;
 mod support;
 mod survivors;
+mod three_sites;
