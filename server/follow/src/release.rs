@@ -7,7 +7,7 @@ use quoin_proto::reason::Reason;
 use quoin_state::moving::MoveMark;
 use tokio::time::sleep;
 
-use crate::error::{Error, Result, SPLIT_ADVICE};
+use crate::error::{Error, FOLLOWS_ORIGINAL, Result, SPLIT_ADVICE};
 use crate::inbound::{is_own_successor, is_restored_source};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, fence, path};
@@ -16,7 +16,7 @@ use crate::{notes::Note, rival, session::Session};
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// A few of the probes with which a standby measures its lag.
-pub(crate) const CURRENT_MILLIS_MAX: u64 = 5000;
+const CURRENT_MILLIS_MAX: u64 = 5000;
 const SETTLED: &str = "-";
 
 /// Runs until dropped. `on_release` is called whenever the source has given the writes up.
@@ -96,6 +96,7 @@ async fn release(session: &Session) -> Result<()> {
     let is_heard = announced.is_ok();
     let is_split = match announced {
         Ok(is_split) => is_split,
+        Err(error) if error.says(FOLLOWS_ORIGINAL) => true,
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
                 rival::relay(session, None);
@@ -183,8 +184,9 @@ async fn may_be_open(local: &Local) -> Result<bool> {
 async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
     let status = source.call(path::MOVE_STATUS, &()).await?;
     report_later_revisions(local, &status);
-    let text = "the cluster in --follow has later revisions from a copy of this cluster, which \
-                takes writes too; decide which keeps the clients, and stop the other";
+    let text = "the cluster in --follow has later revisions from a copy of this cluster or from a \
+                former standby, which takes writes too; decide which keeps the clients, and stop \
+                the other";
     let has_twin = follows_twin(local, &status).await;
     local.set_concern(Concern::Split, has_twin.then(|| text.to_owned()));
     rival::relay(local, Some(&status));
@@ -227,12 +229,13 @@ fn misses_promotion(local: &Local, status: &MoveStatusResponse) -> bool {
     // The promotion has compacted past its bump. A true copy can lag behind a later compaction too,
     // but not by half of that way.
     let halfway = mark.cut_revision.midpoint(local.store.compact_revision());
-    mark.is_promoted
-        && status.phase() == MovePhase::Following
-        && status
-            .lag_millis
-            .is_some_and(|lag| lag < CURRENT_MILLIS_MAX)
-        && status.revision < halfway
+    mark.is_promoted && is_current_copy(status) && status.revision < halfway
+}
+
+/// Whether the cluster with `status` has just been level with its source.
+pub(crate) fn is_current_copy(status: &MoveStatusResponse) -> bool {
+    let lag = status.lag_millis;
+    status.phase() == MovePhase::Following && lag.is_some_and(|it| it < CURRENT_MILLIS_MAX)
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.

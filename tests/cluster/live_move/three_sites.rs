@@ -1,12 +1,12 @@
 //! A cluster's id proves nothing about where the writes of its standbys come from.
 
-use std::{fs, process::Command};
+use std::fs;
 
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
-use super::split_brain::standby_of;
+use super::split_brain::{standby_of, twin_of};
 use super::support::{ctl, follow, force, problem, restart};
 use crate::support::put;
 
@@ -44,31 +44,55 @@ async fn a_promotion_beside_a_primary_that_was_once_its_standby_is_reported() {
     ctl(&second, "move cut --yes").unwrap_err();
 }
 
-#[tokio::test]
-async fn a_promoted_clone_of_the_new_primary_reports_the_split() {
+/// An old primary, the standby to which it has switched over, and a running clone of that standby
+/// from before the switchover. The old primary is stopped.
+async fn switched_and_cloned() -> [Cluster; 3] {
     let mut first = Cluster::start(Options::new(1)).await.unwrap();
     put(&first, 0, "k", "v").await;
     let mut second = standby_of(&first).await;
     let options = moving::following(Options::new(1), &first.urls());
-    let mut clone = Cluster::prepare(options).unwrap();
-    second.terminate(0).await.unwrap();
-    let volumes = [&second, &clone].map(|it| it.member(0).unwrap().data.clone());
-    assert!(
-        Command::new("cp")
-            .arg("-aT")
-            .args(volumes)
-            .status()
-            .unwrap()
-            .success()
-    );
-    second.start_all().unwrap();
+    let mut clone = twin_of(&mut second, options).await;
     switch(&mut first, &second).await;
     first.kill_all().unwrap();
     clone.start_all().unwrap();
     moving::wait_phase(&clone, MovePhase::Following)
         .await
         .unwrap();
-    force(&clone, Verb::Promote).await;
+    [first, second, clone]
+}
+
+#[tokio::test]
+async fn a_promoted_clone_of_the_new_primary_is_reported_on_every_site() {
+    for bump in [1_000_000_000, 1] {
+        let [mut first, second, clone] = switched_and_cloned().await;
+        ctl(
+            &clone,
+            &format!("move promote --yes --bump-revision={bump}"),
+        )
+        .unwrap();
+        first.start_all().unwrap();
+        problem(&clone, UNDEPOSED).await;
+        problem(&first, "a clone of the standby").await;
+        problem(&second, "was promoted, and takes writes too").await;
+        let refusal = ctl(&first, "move cut --yes").unwrap_err();
+        assert!(refusal.contains("a clone of the standby"), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn a_rebuilt_primary_does_not_take_its_promoted_source_for_a_clone() {
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = standby_of(&first).await;
+    first.kill_all().unwrap();
+    force(&second, Verb::Promote).await;
+    fs::remove_dir_all(&first.member(0).unwrap().data).unwrap();
+    first.set_flags(0, &[&follow(&second)]).unwrap();
     first.start_all().unwrap();
-    problem(&clone, UNDEPOSED).await;
+    ctl(&first, "move status --wait").unwrap();
+    // Each new leader calls its old source.
+    second.terminate(0).await.unwrap();
+    second.start_all().unwrap();
+    ctl(&second, "move status --wait").unwrap();
+    ctl(&first, "move status --wait").unwrap();
+    ctl(&first, "move cut --yes").unwrap();
 }

@@ -41,6 +41,8 @@ pub(crate) struct Spool {
     pub(crate) epoch: Option<EpochId>,
     /// Of a feed: the timeline in the source's archive; may be empty.
     pub(crate) timeline: String,
+    /// Of a feed: whether the source last opened by a promotion, if its release says so.
+    pub(crate) is_promoted: Option<bool>,
     /// Of a feed: the source's Raft term.
     pub(crate) term: u64,
     /// The end of the stream, while the caller commits the changes that came before it.
@@ -87,6 +89,7 @@ impl Spool {
             users: None,
             epoch: None,
             timeline: String::new(),
+            is_promoted: None,
             term: 0,
             failure: None,
             source: Arc::clone(source),
@@ -154,6 +157,7 @@ impl Spool {
             self.users = sent.users.map(|users| (changes.len(), users));
             changes.extend(sent.changes);
             (self.epoch, self.timeline) = (self.epoch.max(sent.epoch), sent.timeline);
+            self.is_promoted = sent.is_promoted;
             self.index = self.index.max(reply.index);
             self.term = reply.header.as_ref().map_or(0, |it| it.raft_term);
             reply.header
