@@ -81,7 +81,7 @@ impl Heir {
     /// # Errors
     /// The storage failed.
     pub fn has_claimant(&self, storage: &dyn Storage, member_id: u64) -> Result<bool, Error> {
-        Ok(document::read(storage, CLAIMANT_NAME)? == Some((member_id, self.origin)))
+        Ok(Self::claimant(storage)? == Some((member_id, self.origin)))
     }
 
     /// Whether it was last called for this heir's data, but not for `member_id`.
@@ -89,7 +89,7 @@ impl Heir {
     /// # Errors
     /// The storage failed.
     pub fn has_other_claimant(&self, storage: &dyn Storage, member_id: u64) -> Result<bool, Error> {
-        let claimant: Option<(u64, Option<u64>)> = document::read(storage, CLAIMANT_NAME)?;
+        let claimant = Self::claimant(storage)?;
         Ok(claimant.is_some_and(|(id, origin)| id != member_id && origin == self.origin))
     }
 

@@ -90,14 +90,17 @@ fn check_flags(config: &Arc<ServerConfig>, context: &Context) {
         );
         let check = move || {
             let members = node.membership();
-            // An only member restores itself from its flags, and no leader has to agree.
+            // No leader has to agree with an only member. But its archive lets the host in its
+            // flags restore, which may be the one that it has left.
+            let is_compared = members.len() > 1 || own.extended().archive.is_some();
             let member = members
                 .iter()
-                .find(|it| it.id == id && members.len() > 1)
+                .find(|it| is_compared && it.id == id)
                 .cloned();
             check_own_entry(&own, member).map_err(io::Error::other)
         };
-        let warning = "this member could not replace a lost disk; correct --initial-cluster";
+        let warning = "this member could not replace a lost disk; correct --initial-cluster, or \
+                       the member list with `quoinctl member update`";
         repeat(context, "initial-cluster", warning, FLAG_PAUSES, check);
     }
 }

@@ -83,8 +83,7 @@ async fn verify_fails_without_an_owners_base_although_the_head_expects_none() {
             site.write(&["put who restored"]).await;
         }
         site.cluster.kill_all().unwrap();
-        let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
-        let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+        let storage = site.storage();
         let timeline = quoin_archive::Timeline::all(&storage)
             .unwrap()
             .remove(place);
@@ -502,8 +501,7 @@ async fn a_standby_that_an_operator_has_overruled_is_not_late_when_the_owner_is_
 async fn verify_misses_no_first_base_behind_an_outdated_head() {
     let options = Options::new(1).flags(["--archive-base-interval=1s"]);
     let mut site = Site::start(options).await;
-    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
-    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let storage = site.storage();
     site.write(&["put k v"]).await;
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
     let timeline = quoin_archive::Timeline::all(&storage).unwrap().remove(0);

@@ -1,6 +1,6 @@
 //! One member that archives, and quoinctl in the folder that has the directory `archive`.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{http, wait};
@@ -80,6 +80,11 @@ impl Site {
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    pub(super) fn storage(&self) -> Arc<dyn quoin_archive::Storage> {
+        let url = self.flags[0].strip_prefix("--archive=").unwrap();
+        quoin_archive::storage::open(&url.parse().unwrap()).unwrap()
     }
 
     /// The objects with this extension, oldest first.

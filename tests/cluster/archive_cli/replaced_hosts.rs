@@ -251,6 +251,11 @@ async fn hosts_restore_by_their_flags_although_the_member_list_spells_them_other
     // The next look writes this again, after the sites.
     fs::remove_file(site.path("archive/owner.json")).unwrap();
     site.wait_object("owner.json").await;
+    // The member may as well have moved to that URL, and have kept the flags of its old host.
+    let mut status = command(&format!("--endpoints={} status", site.cluster.url(0)));
+    let is_told = || finish(&mut status, "").1.contains("in --initial-cluster");
+    let told = wait::until_true("the problem", wait::DEADLINE, is_told);
+    told.await.unwrap();
     site.lose_disk();
     assert_eq!(site.served().await, "production");
 }
@@ -279,8 +284,7 @@ async fn a_restore_gives_way_to_an_operator_whose_claim_it_has_replaced() {
     site.cluster.kill_all().unwrap();
     let _heir = claim(&site);
     // What a late write of an unattended restore leaves.
-    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
-    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let storage = site.storage();
     let mut owner = quoin_archive::Owner::read(&*storage).unwrap().unwrap();
     let heir = owner.heir.as_mut().unwrap();
     (heir.is_presumed, heir.origin) = (true, None);
@@ -293,14 +297,13 @@ async fn a_restore_gives_way_to_an_operator_whose_claim_it_has_replaced() {
 async fn a_take_over_during_the_pause_of_a_claim_undoes_that_claim() {
     let mut site = production().await;
     site.cluster.kill_all().unwrap();
-    let url = format!("file://{}", site.path("archive").display()).replace('%', "%25");
-    let storage = quoin_archive::storage::open(&url.parse().unwrap()).unwrap();
+    let storage = site.storage();
     let history = History::find(storage).unwrap().unwrap();
-    history.take_over(1, &[2]).unwrap();
+    assert!(history.take_over(1, &[2]).unwrap());
     assert!(history.confirm_claim(1, &[2]).unwrap());
     let mut heir = claim(&site);
     // As if the first writes of the claim had been slow.
-    history.take_over(1, &[2]).unwrap();
+    assert!(!history.take_over(1, &[2]).unwrap());
     assert!(!history.confirm_claim(1, &[2]).unwrap());
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;

@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Heir, Owner, Parent, RestorePoint, Storage, Timeline};
-use quoin_archive::{last_of_site, site_document};
+use quoin_archive::{Owner, Storage, Timeline, last_of_site, site_document};
 use quoin_base::config::ServerConfig;
 
-use super::{ArchiveError, Catalog, Past, Reader, Role, Seen, Target, bequeath, choose};
+use super::{ArchiveError, Catalog, Past, Reader, Role, Seen, Target, choose};
 use crate::founder::Founder;
 use crate::identity::Ids;
 use crate::progress::Told;
@@ -72,13 +71,13 @@ impl FoundingError {
 /// The timeline that owns an archive.
 #[derive(Debug)]
 pub struct History {
-    storage: Arc<dyn Storage>,
+    pub(super) storage: Arc<dyn Storage>,
     /// The listing of that timeline.
     pub newest: Catalog,
     /// The highest revision of any timeline, also of one that has no base yet.
     last_revision: i64,
     /// Empty if `owner.json` is lost.
-    record: Owner,
+    pub(super) record: Owner,
 }
 
 impl History {
@@ -224,92 +223,6 @@ impl History {
             }
         }
         Ok(objects)
-    }
-
-    /// Whether an operator, or other hosts than `sites`, have restored a cluster that has no base
-    /// yet. Blocks.
-    ///
-    /// # Errors
-    /// The storage failed.
-    #[doc(hidden)]
-    pub fn is_claimed(&self, sites: &[u64]) -> Result<bool, quoin_archive::Error> {
-        let mut record = self.record.clone();
-        record.refute_heir(self.newest.head.as_ref());
-        let is_pending = |it: &Heir| it.timeline.as_deref() != Some(self.newest.id());
-        let Some(heir) = record.heir.filter(is_pending) else {
-            return Ok(false);
-        };
-        // These hosts may have been lost again, or killed before their member was complete.
-        Ok(!heir.is_presumed || self.has_foreign_claimant(&heir, sites)?)
-    }
-
-    /// Whether the last claim beside the presumed `heir` is of an operator, or of other hosts.
-    fn has_foreign_claimant(
-        &self,
-        heir: &Heir,
-        sites: &[u64],
-    ) -> Result<bool, quoin_archive::Error> {
-        Ok(match Heir::claimant(&*self.storage)? {
-            Some((site, None)) => !sites.contains(&site),
-            // A forced start becomes an heir with a timeline, and leaves an old claimant alone.
-            Some((_, Some(_))) => heir.timeline.is_none(),
-            None => false,
-        })
-    }
-
-    /// Names the cluster that the hosts `sites` have restored as the archive's next owner, unless
-    /// another has claimed it since the listing. A live owner contests that. Blocks.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn take_over(&self, cluster_id: u64, sites: &[u64]) -> Result<(), quoin_archive::Error> {
-        let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
-        let point = RestorePoint {
-            parent: parent.clone(),
-            listing: None,
-        };
-        point.write(&*self.storage)?;
-        let heir = Heir {
-            cluster_id,
-            first_revision: self.first_revision(),
-            timeline: None,
-            parent,
-            is_presumed: true,
-            origin: None,
-        };
-        if let Some(&site) = sites.first() {
-            heir.write_claimant(&*self.storage, site)?;
-        }
-        // Those writes may have been slow. `confirm_claim` then finds what has come in between.
-        let present = Owner::read(&*self.storage)?.unwrap_or_default();
-        let is_known = |id| [self.record.timeline(), Some(self.newest.id())].contains(&Some(id));
-        let has_new_heir = present.heir.is_some() && present.heir != self.record.heir;
-        match has_new_heir || !present.timeline().is_none_or(is_known) {
-            true => Ok(()),
-            false => bequeath(&self.storage, heir),
-        }
-    }
-
-    /// Whether no other restore or take-over has replaced the claim of [`Self::take_over`]. Blocks.
-    ///
-    /// # Errors
-    /// The storage failed.
-    #[doc(hidden)]
-    pub fn confirm_claim(
-        &self,
-        cluster_id: u64,
-        sites: &[u64],
-    ) -> Result<bool, quoin_archive::Error> {
-        let owner = Owner::read(&*self.storage)?.unwrap_or_default();
-        if owner.timeline().is_some_and(|id| id != self.newest.id()) {
-            return Ok(false);
-        }
-        // A live owner has dropped the claim, and contests this cluster as it does any copy.
-        let Some(heir) = owner.heir else {
-            return Ok(true);
-        };
-        // A slow write of the heir may have replaced one whose restore has gone on.
-        Ok(heir.cluster_id == cluster_id && !self.has_foreign_claimant(&heir, sites)?)
     }
 
     /// The revision at which the restored cluster starts.

@@ -6,6 +6,7 @@
 
 mod catalog;
 mod choice;
+mod claim;
 mod descent;
 mod error;
 mod founding;

@@ -22,7 +22,11 @@ pub fn owner_of(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
 /// # Errors
 /// As [`owner_of`].
 pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
-    let mut owner = owner_of(storage)?;
+    name_heir(&**storage, owner_of(storage)?, heir)
+}
+
+/// Replaces the record `owner`, which the caller has just read. Blocks.
+pub(super) fn name_heir(storage: &dyn Storage, mut owner: Owner, heir: Heir) -> Result<(), Error> {
     let is_same = |it: &Heir| {
         (it.cluster_id, it.origin, &it.parent) == (heir.cluster_id, heir.origin, &heir.parent)
     };
@@ -34,5 +38,5 @@ pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
         owner.inherit();
     }
     owner.heir = Some(heir);
-    owner.write(&**storage)
+    owner.write(storage)
 }

@@ -86,19 +86,20 @@ fn claim(
 ) -> Result<(), String> {
     let (began, sites) = (Instant::now(), sites(config));
     check_again(config, applicant, url, history)?;
-    // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
-    if let Err(error) = history.take_over(cluster_id, &sites) {
-        tracing::warn!(error = error_chain(&error), "cannot take the archive over");
-        return Ok(());
+    let overtaken = || format!("{url} was claimed by another restore at the same time");
+    match history.take_over(cluster_id, &sites) {
+        Ok(true) => {}
+        Ok(false) => return Err(overtaken()),
+        // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
+        Err(error) => {
+            tracing::warn!(error = error_chain(&error), "cannot take the archive over");
+            return Ok(());
+        }
     }
     std::thread::sleep(CLAIM_PAUSE_MIN.max(2 * began.elapsed()));
-    match history.confirm_claim(cluster_id, &sites) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(format!(
-            "{url} was claimed by another restore at the same time"
-        )),
-        Err(error) => Err(failure(url, &error.into())),
-    }
+    let confirmed = history.confirm_claim(cluster_id, &sites);
+    let is_confirmed = confirmed.map_err(|error| failure(url, &error.into()))?;
+    is_confirmed.then_some(()).ok_or_else(overtaken)
 }
 
 /// A slow restore is a reason for an operator to restore elsewhere, or to promote a standby.

@@ -168,7 +168,7 @@ impl Estate {
             cluster_id,
             Some((&history.newest, history.first_revision())),
         )?;
-        let is_heir = history.take_over(cluster_id, &[]).is_ok();
+        let is_heir = matches!(history.take_over(cluster_id, &[]), Ok(true));
         self.record.note("accident-restored", &[is_heir.into()]);
         Ok(site)
     }
