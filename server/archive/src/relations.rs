@@ -396,6 +396,17 @@ mod tests {
     }
 
     #[test]
+    fn the_recorded_mark_of_a_removed_host_names_a_timeline_without_a_folder() {
+        let own = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        own.write_site(7).unwrap();
+        own.leave_site(7).unwrap();
+        let written = document::read_bytes(own.storage(), &site_document(7)).unwrap();
+        assert_eq!(written, include_bytes!("../testdata/site-left.json"));
+        assert_eq!(own.last_of_site(7).unwrap().as_deref(), Some(NO_TIMELINE));
+        assert!(own.sites().unwrap().is_empty());
+    }
+
+    #[test]
     fn a_recorded_timeline_is_superseded_until_it_reports_a_later_phase() {
         let timeline = Timeline::new(Arc::new(Memory::default()), "20261231T202707.838Z-69f2adac");
         assert!(!timeline.is_superseded().unwrap());
