@@ -19,9 +19,6 @@ pub(crate) const STRANGER_ADVICE: &str = "if it was recovered or restored from t
 /// The leader looks for these words in the other members' reports, so they cannot change.
 pub(crate) const TWO_CLUSTERS: &str = "two clusters with one id";
 
-/// A promoted clone matches this in the answer to its announcement, so the text cannot change.
-pub(crate) const FOLLOWS_ORIGINAL: &str = "this cluster follows another copy of the promoted one";
-
 /// A failure of the leader's work. The operator reads these texts in `quoinctl move status`.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's text describes it")]
@@ -162,8 +159,6 @@ pub enum Error {
          too; {SPLIT_ADVICE}"
     )]
     NotDeposed,
-    #[error("{FOLLOWS_ORIGINAL}")]
-    FollowsOriginal,
     #[error(
         "the cluster at {0} was restored or recovered, and takes writes too; if it has replaced \
          this one, stop this one now, and otherwise stop that one"

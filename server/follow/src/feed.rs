@@ -91,7 +91,6 @@ impl Sender {
             users,
             epoch: view.point().map(|point| point.epoch),
             timeline: ArchiveMark::read(view.backend(), self.local.cluster_id).timeline,
-            is_promoted: Some(self.local.mark().is_promoted),
         };
         FeedResponse {
             header: Some(ResponseHeader {
@@ -107,15 +106,10 @@ impl Sender {
 /// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
 pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
     confirm(local).await?;
-    let is_clone = rival::is_clone_of_source(local, &standby).await;
-    let answer = match is_clone {
-        // Its record would replace the source's, whose own announcements would then seem late.
-        true => Err(Error::FollowsOriginal),
-        false => answer(local, standby).await,
-    };
+    let answer = answer(local, standby).await;
     // The status of a drill says already that the caller, its old source, keeps the clients.
     if !release::is_drill(local) {
-        rival::hear(local, standby, is_clone);
+        rival::hear(local, standby);
     }
     answer
 }

@@ -2,23 +2,18 @@
 //!
 //! A promotion deposes a primary once. It does not depose a cluster that follows another itself,
 //! that an operator has opened since, or that has taken its source's place. The promoted cluster
-//! then calls every second. So does a promoted clone of the cluster that this one follows.
+//! then calls every second.
 
 use std::time::Duration;
 
 use quoin_proto::quoinapipb::{AnnounceRequest, MovePhase, MoveStatusResponse, finding::Kind};
 use quoin_state::moving::MoveMark;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::member::{Concern, Local};
-use crate::source::Spool;
 
 /// Longer than the rival needs for an election and a new connection.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The caller waits meanwhile.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Only the first message of the feed is read, which has no changes.
-const QUESTION_BYTES: u32 = 4096;
 /// Other clusters match this in the status, so the text cannot change.
 const PROMOTED: &str = "was promoted, and takes writes too";
 const ADVICE: &str = "decide which side keeps the clients, stop the other, and restart its clients";
@@ -30,29 +25,12 @@ pub(crate) struct Call {
     heard: Instant,
     /// A promoted cluster calls a rebuilt source once, before it looks whom that follows.
     is_first_to_stranger: bool,
-    is_clone: bool,
-}
-
-/// Whether `standby` has the source's instance, and was promoted although the source was not. A
-/// source that cannot be asked is a problem in this cluster's status already.
-pub(crate) async fn is_clone_of_source(local: &Local, standby: &AnnounceRequest) -> bool {
-    let mark = local.mark();
-    if !(standby.is_promoted && mark.follows() && mark.source.instance == standby.instance) {
-        return false;
-    }
-    // The caller has committed its promotion, and a new feed passes the source's read barrier.
-    let is_source_promoted = async {
-        let source = local.link.as_ref()?.shared_now().await.ok()?;
-        let feed = Spool::open(&source, None, QUESTION_BYTES).await.ok()?;
-        feed.is_promoted
-    };
-    timeout(QUESTION_TIMEOUT, is_source_promoted).await == Ok(Some(false))
 }
 
 /// The leader calls this with each announcement, once that has had its effect or was refused.
-pub(crate) fn hear(local: &Local, standby: AnnounceRequest, is_clone: bool) {
+pub(crate) fn hear(local: &Local, standby: AnnounceRequest) {
     let mark = local.mark();
-    if local.phase() == MovePhase::Seeding || !(is_clone || is_rival(&mark, &standby)) {
+    if local.phase() == MovePhase::Seeding || !is_rival(&mark, &standby) {
         return;
     }
     let mut last = local.rival.lock();
@@ -61,7 +39,6 @@ pub(crate) fn hear(local: &Local, standby: AnnounceRequest, is_clone: bool) {
         standby,
         heard: Instant::now(),
         is_first_to_stranger: is_first && standby.source_instance != mark.instance,
-        is_clone,
     });
 }
 
@@ -70,9 +47,8 @@ pub(crate) fn problem(local: &Local) -> Option<String> {
     let call = (*local.rival.lock())?;
     let is_calling = !call.is_first_to_stranger && call.heard.elapsed() < SILENCE_MAX;
     let id = call.standby.cluster_id;
-    let clone = if call.is_clone { "a clone of " } else { "" };
-    (is_calling && (call.is_clone || is_rival(&local.mark(), &call.standby)))
-        .then(|| format!("{clone}the standby {id:x} {PROMOTED}; {ADVICE}"))
+    (is_calling && is_rival(&local.mark(), &call.standby))
+        .then(|| format!("the standby {id:x} {PROMOTED}; {ADVICE}"))
 }
 
 /// Whether a cluster's `problem` reports a rival, which that cluster or another has heard.

@@ -301,9 +301,16 @@ async fn a_take_over_during_the_pause_of_a_claim_undoes_that_claim() {
     let history = History::find(storage).unwrap().unwrap();
     assert!(history.take_over(1, &[2]).unwrap());
     assert!(history.confirm_claim(1, &[2]).unwrap());
+    assert!(!site.path("archive/restored.json").exists());
     let mut heir = claim(&site);
     // As if the first writes of the claim had been slow.
+    let records = || {
+        ["restored", "claimant"]
+            .map(|it| fs::read(site.path(&format!("archive/{it}.json"))).unwrap())
+    };
+    let of_operator = records();
     assert!(!history.take_over(1, &[2]).unwrap());
+    assert_eq!(records(), of_operator);
     assert!(!history.confirm_claim(1, &[2]).unwrap());
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;

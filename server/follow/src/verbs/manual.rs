@@ -130,9 +130,10 @@ impl Verb {
         let source = link.shared_now().await.ok()?;
         let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
         Some(
-            release::is_current_copy(&status)
+            status.phase() == MovePhase::Following
                 && status.source_cluster_id != self.local.cluster_id
-                && status.problem.is_empty(),
+                && status.problem.is_empty()
+                && status.lag_millis? < release::CURRENT_MILLIS_MAX,
         )
     }
 

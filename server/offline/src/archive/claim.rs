@@ -39,12 +39,17 @@ impl History {
     /// # Errors
     /// The storage failed.
     pub fn take_over(&self, cluster_id: u64, sites: &[u64]) -> Result<bool, Error> {
+        if self.unchanged_owner()?.is_none() {
+            return Ok(false);
+        }
         let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
-        let point = RestorePoint {
-            parent: parent.clone(),
-            listing: None,
-        };
-        point.write(&*self.storage)?;
+        // An earlier operator's listing does not hold for this cluster. Without one there is no
+        // write, which could stall and then replace a later operator's.
+        let recorded = RestorePoint::read(&*self.storage, &parent)?;
+        if let Some(mut point) = recorded.filter(|it| it.listing.is_some()) {
+            point.listing = None;
+            point.write(&*self.storage)?;
+        }
         let heir = Heir {
             cluster_id,
             first_revision: self.first_revision(),
@@ -57,15 +62,20 @@ impl History {
             heir.write_claimant(&*self.storage, site)?;
         }
         // Those writes may have been slow.
+        let Some(present) = self.unchanged_owner()? else {
+            return Ok(false);
+        };
+        name_heir(&*self.storage, present, heir)?;
+        Ok(true)
+    }
+
+    /// The present record, unless it has another owner or heir than at the listing.
+    fn unchanged_owner(&self) -> Result<Option<Owner>, Error> {
         let present = owner_of(&self.storage)?;
         // The listing may have found an heir with a base, which the record does not name yet.
         let is_known = |id| [self.record.timeline(), Some(self.newest.id())].contains(&Some(id));
         let has_new_heir = present.heir.is_some() && present.heir != self.record.heir;
-        if has_new_heir || !present.timeline().is_none_or(is_known) {
-            return Ok(false);
-        }
-        name_heir(&*self.storage, present, heir)?;
-        Ok(true)
+        Ok((!has_new_heir && present.timeline().is_none_or(is_known)).then_some(present))
     }
 
     /// Whether no other restore or take-over has replaced the claim of [`Self::take_over`]. Blocks.

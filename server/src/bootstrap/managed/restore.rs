@@ -93,7 +93,8 @@ fn claim(
         // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
         Err(error) => {
             tracing::warn!(error = error_chain(&error), "cannot take the archive over");
-            return Ok(());
+            // The write may have stalled for long enough to let an operator restore elsewhere.
+            return check_again(config, applicant, url, history);
         }
     }
     std::thread::sleep(CLAIM_PAUSE_MIN.max(2 * began.elapsed()));

@@ -312,10 +312,11 @@ impl Findings {
         let files = metrics.samples("quoin_start_file_failing");
         for (labels, _) in files.filter(|it| it.1 > 0.0) {
             if labels == r#"flag="initial-cluster""# {
-                let problem = format!("{name} could not replace a lost disk, or restore itself");
+                let problem =
+                    format!("{name} could not replace a lost disk, or restore itself safely");
                 let next = "give every member the present names and peer URLs in \
-                            --initial-cluster, and restart them one at a time; 'quoinctl member \
-                            list' must show the same URLs";
+                            --initial-cluster, and restart them one at a time; if 'quoinctl member \
+                            list' has an old URL, run 'quoinctl member update'";
                 self.add("initial-cluster", problem, next);
                 continue;
             }
