@@ -573,7 +573,7 @@ pub struct AnnounceRequest {
     pub instance: u64,
     #[prost(uint64, tag = "2")]
     pub cluster_id: u64,
-    /// The source refuses the call unless this is its id.
+    /// The source refuses the call unless this is its id. Without a phase, it is the id of the caller's promotion, and the call asks whose writes the source has.
     #[prost(uint64, tag = "3")]
     pub source_instance: u64,
     /// Counts the standby's changes of phase, so that the source can ignore a late call.

@@ -15,7 +15,7 @@ use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
 use crate::tail::Tail;
 use crate::users::{FeedChanges, Users};
-use crate::{release, rival};
+use crate::{release, rival, writer};
 
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Entries that are applied within this time share a message.
@@ -91,6 +91,7 @@ impl Sender {
             users,
             epoch: view.point().map(|point| point.epoch),
             timeline: ArchiveMark::read(view.backend(), self.local.cluster_id).timeline,
+            writer: writer::of(&self.local),
         };
         FeedResponse {
             header: Some(ResponseHeader {
@@ -106,6 +107,9 @@ impl Sender {
 /// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
 pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
     confirm(local).await?;
+    if writer::is_question(&standby) {
+        return writer::answer(local, &standby).await;
+    }
     let answer = answer(local, standby).await;
     // The status of a drill says already that the caller, its old source, keeps the clients.
     if !release::is_drill(local) {

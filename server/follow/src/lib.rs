@@ -31,6 +31,7 @@ mod notes;
 mod question;
 mod rival;
 mod session;
+mod writer;
 
 mod inbound;
 mod outbound;

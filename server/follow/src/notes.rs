@@ -45,6 +45,10 @@ pub(crate) enum Note {
     LastShared = 13,
     /// The last values of `SourceEpoch` with the revisions that they had reached, newest first.
     EarlierEpochs = 15,
+    /// The random id of this cluster's promotion.
+    Promotion = 16,
+    /// The cluster whose writes this one gets, or which has deposed it ([`crate::writer`]).
+    Writer = 17,
 }
 
 impl Note {
@@ -63,9 +67,14 @@ impl Note {
             | Self::EtcdIndex => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
-            Self::KeptRevision | Self::Drill | Self::Undeposed | Self::LastShared => {
+            Self::KeptRevision
+            | Self::Drill
+            | Self::Undeposed
+            | Self::LastShared
+            | Self::Promotion => {
                 format!("{} ", mark.cuts_count + u64::from(mark.follows()))
             }
+            Self::Writer => format!("{} ", mark.epoch),
             Self::SourceTimeline | Self::SourceFork => format!("{} ", mark.source.instance),
             Self::ReverseReplication | Self::RollbackBegun => format!("{} ", mark.way_back_until),
         }

@@ -7,17 +7,25 @@ use quoin_proto::reason::Reason;
 use quoin_state::moving::MoveMark;
 use tokio::time::sleep;
 
-use crate::error::{Error, FOLLOWS_ORIGINAL, Result, SPLIT_ADVICE};
+use crate::error::{Error, Result, SPLIT_ADVICE};
 use crate::inbound::{is_own_successor, is_restored_source};
 use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, fence, path};
+use crate::writer::{self, Writer};
 use crate::{notes::Note, rival, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
-/// A few of the probes with which a standby measures its lag.
-const CURRENT_MILLIS_MAX: u64 = 5000;
 const SETTLED: &str = "-";
+
+/// What the cluster in the old source's place does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// It takes writes, or gets them from a third cluster.
+    Open,
+    Released,
+    DeposedByAnother,
+}
 
 /// Runs until dropped. `on_release` is called whenever the source has given the writes up.
 pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible {
@@ -85,18 +93,21 @@ async fn release(session: &Session) -> Result<()> {
     if is_failover(session) && !Note::Undeposed.is_set(session) {
         note_undeposed(session).await?;
     }
+    if is_failover(session) && writer::promotion(session).is_none() {
+        writer::name_promotion(session).await?;
+        // After an upgrade, the old source may follow already, and needs time to learn the id.
+        if is_settled(session) {
+            sleep(WATCH_PAUSE).await;
+        }
+    }
+    let mut is_heard = false;
     let announced = async {
         let source = session.link()?.shared().await?;
-        if !is_drill(session) {
-            session.announce(&source).await?;
-        }
+        is_heard = !is_drill(session) && announce(session, &source).await?;
         check_source(session, &source).await
     };
-    let announced = announced.await;
-    let is_heard = announced.is_ok();
-    let is_split = match announced {
-        Ok(is_split) => is_split,
-        Err(error) if error.says(FOLLOWS_ORIGINAL) => true,
+    let is_split = match announced.await {
+        Ok(place) => place != Place::Released,
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
                 rival::relay(session, None);
@@ -109,15 +120,15 @@ async fn release(session: &Session) -> Result<()> {
             let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
                 || cluster.source.cluster_id != session.mark().source.cluster_id;
             match check_source(session, &cluster).await {
-                Ok(true) if is_replaced => {
+                Ok(Place::Open) if is_replaced => {
                     warn_successor(session, &cluster).await;
                     !depose_restored(session, &cluster).await?
                 }
-                Ok(true) => true,
+                Ok(Place::Open) => true,
                 // It is deposed, or was emptied to become a standby.
-                Ok(false) if is_replaced => false,
+                Ok(_) if is_replaced => false,
                 // It answers, so its refusal has the reason: another standby may have deposed it.
-                Ok(false) if error.status().is_some() => return Err(error),
+                Ok(_) if error.status().is_some() => return Err(error),
                 _ => return Err(Error::NotReleased(error.into())),
             }
         }
@@ -130,12 +141,33 @@ async fn release(session: &Session) -> Result<()> {
     (!is_split).then_some(()).ok_or(Error::NotDeposed)
 }
 
+/// Returns whether the source has taken the announcement.
+async fn announce(session: &Session, source: &Connection) -> Result<bool> {
+    let request = match writer::ask(session, source).await {
+        // It would take the call of a cluster that it follows through others for a rival's.
+        Writer::ThisCluster => return Ok(false),
+        Writer::Another => as_rival(session),
+        Writer::Unknown => session.announcement(),
+    };
+    let _: AnnounceResponse = source.call(path::ANNOUNCE, &request).await?;
+    Ok(true)
+}
+
+/// An announcement that no release takes for that of a clone's original.
+fn as_rival(session: &Session) -> AnnounceRequest {
+    let own = session.announcement();
+    AnnounceRequest {
+        instance: writer::promotion(session).unwrap_or(own.instance),
+        ..own
+    }
+}
+
 /// Lets the cluster in the source's place report the split brain too.
 async fn warn_successor(session: &Session, cluster: &Connection) {
     // No cluster has this instance, so each refuses the call, and none is deposed by it.
     let request = AnnounceRequest {
         source_instance: rand::random_range(1..=u64::MAX),
-        ..session.announcement()
+        ..as_rival(session)
     };
     if is_failover(session) {
         let _: Result<AnnounceResponse> = cluster.call(path::ANNOUNCE, &request).await;
@@ -170,7 +202,7 @@ async fn may_have_replaced(local: &Local, cluster: &Connection) -> Result<bool> 
 async fn may_be_open(local: &Local) -> Result<bool> {
     let link = local.link()?;
     match link.source_or_successor().await {
-        Ok(cluster) => check_source(local, &cluster).await,
+        Ok(cluster) => Ok(check_source(local, &cluster).await? != Place::Released),
         Err(_) => {
             local.set_concern(Concern::Overtaken, None);
             local.set_concern(Concern::Split, None);
@@ -180,8 +212,8 @@ async fn may_be_open(local: &Local) -> Result<bool> {
     }
 }
 
-/// Reports an old source that is ahead, and returns whether it takes writes.
-async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
+/// Reports an old source that is ahead, or that follows a twin.
+async fn check_source(local: &Local, source: &Connection) -> Result<Place> {
     let status = source.call(path::MOVE_STATUS, &()).await?;
     report_later_revisions(local, &status);
     let text = "the cluster in --follow has later revisions from a copy of this cluster or from a \
@@ -190,7 +222,13 @@ async fn check_source(local: &Local, source: &Connection) -> Result<bool> {
     let has_twin = follows_twin(local, &status).await;
     local.set_concern(Concern::Split, has_twin.then(|| text.to_owned()));
     rival::relay(local, Some(&status));
-    Ok(takes_writes(local, &status))
+    Ok(match (status.phase(), writer::ask(local, source).await) {
+        (MovePhase::Following, Writer::ThisCluster) => Place::Released,
+        (MovePhase::Following, Writer::Another) => Place::Open,
+        (MovePhase::Deposed, Writer::Another) => Place::DeposedByAnother,
+        _ if takes_writes(local, &status) => Place::Open,
+        _ => Place::Released,
+    })
 }
 
 /// Whether a healthy copy that seems to be this cluster's has a revision that it has not made.
@@ -209,7 +247,7 @@ async fn follows_twin(local: &Local, status: &MoveStatusResponse) -> bool {
 fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let followed = status.source_cluster_id;
-    let follows_us = followed == 0 || names_us(local, followed) && !misses_promotion(local, status);
+    let follows_us = followed == 0 || names_us(local, followed);
     match status.phase() {
         MovePhase::None | Open | Returning => true,
         Seeding | Following | Cutting => !follows_us,
@@ -221,21 +259,6 @@ fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
 /// the same id, and a former standby may be a primary by now.
 fn names_us(local: &Local, cluster_id: u64) -> bool {
     cluster_id == local.cluster_id || local.mark().has_standby(cluster_id)
-}
-
-/// Whether a copy is current with its writer, but lacks the revisions that this promotion skipped.
-fn misses_promotion(local: &Local, status: &MoveStatusResponse) -> bool {
-    let mark = local.mark();
-    // The promotion has compacted past its bump. A true copy can lag behind a later compaction too,
-    // but not by half of that way.
-    let halfway = mark.cut_revision.midpoint(local.store.compact_revision());
-    mark.is_promoted && is_current_copy(status) && status.revision < halfway
-}
-
-/// Whether the cluster with `status` has just been level with its source.
-pub(crate) fn is_current_copy(status: &MoveStatusResponse) -> bool {
-    let lag = status.lag_millis;
-    status.phase() == MovePhase::Following && lag.is_some_and(|it| it < CURRENT_MILLIS_MAX)
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.

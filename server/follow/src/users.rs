@@ -30,9 +30,9 @@ pub(crate) struct FeedChanges {
     /// The timeline in the source's archive; empty without one.
     #[prost(string, tag = "4")]
     pub(crate) timeline: String,
-    /// Whether the source last opened by a promotion; `None` before 0.12.28.
-    #[prost(bool, optional, tag = "5")]
-    pub(crate) is_promoted: Option<bool>,
+    /// See [`crate::writer::of`]; `None` before 0.12.28.
+    #[prost(fixed64, optional, tag = "5")]
+    pub(crate) writer: Option<u64>,
 }
 
 /// All users, roles and leases.

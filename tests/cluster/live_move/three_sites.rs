@@ -11,6 +11,7 @@ use super::support::{ctl, follow, force, problem, restart};
 use crate::support::put;
 
 const UNDEPOSED: &str = "or the cluster that it follows, takes writes";
+const RIVAL: &str = "was promoted, and takes writes too";
 
 async fn switch(from: &mut Cluster, to: &Cluster) {
     restart(from, &[&follow(to)]).await;
@@ -39,7 +40,7 @@ async fn a_promotion_beside_a_primary_that_was_once_its_standby_is_reported() {
     second.start_all().unwrap();
     problem(&first, UNDEPOSED).await;
     for site in [&second, &third] {
-        problem(site, "was promoted, and takes writes too").await;
+        problem(site, RIVAL).await;
     }
     ctl(&second, "move cut --yes").unwrap_err();
 }
@@ -72,27 +73,71 @@ async fn a_promoted_clone_of_the_new_primary_is_reported_on_every_site() {
         .unwrap();
         first.start_all().unwrap();
         problem(&clone, UNDEPOSED).await;
-        problem(&first, "a clone of the standby").await;
-        problem(&second, "was promoted, and takes writes too").await;
+        for site in [&first, &second] {
+            problem(site, RIVAL).await;
+        }
         let refusal = ctl(&first, "move cut --yes").unwrap_err();
-        assert!(refusal.contains("a clone of the standby"), "{refusal}");
+        assert!(refusal.contains(RIVAL), "{refusal}");
+    }
+}
+
+/// Starts `cluster` from an empty directory as the standby of `source`.
+fn rebuild(cluster: &mut Cluster, source: &Cluster) {
+    cluster.kill_all().unwrap();
+    fs::remove_dir_all(&cluster.member(0).unwrap().data).unwrap();
+    cluster.set_flags(0, &[&follow(source)]).unwrap();
+    cluster.start_all().unwrap();
+    ctl(cluster, "move status --wait").unwrap();
+}
+
+#[tokio::test]
+async fn a_second_promoted_copy_of_a_standby_is_reported_beside_a_deposed_or_rebuilt_primary() {
+    for is_rebuilt in [false, true] {
+        let mut first = Cluster::start(Options::new(1)).await.unwrap();
+        let mut second = standby_of(&first).await;
+        let options = moving::following(Options::new(1), &first.urls());
+        let mut clone = twin_of(&mut second, options).await;
+        first.kill_all().unwrap();
+        force(&second, Verb::Promote).await;
+        clone.start_all().unwrap();
+        moving::wait_phase(&clone, MovePhase::Following)
+            .await
+            .unwrap();
+        force(&clone, Verb::Promote).await;
+        clone.kill_all().unwrap();
+        match is_rebuilt {
+            true => rebuild(&mut first, &second),
+            false => first.start_all().unwrap(),
+        }
+        let is_settled = moving::wait_status(&second, "the source", |it| it.problem.is_empty());
+        is_settled.await.unwrap();
+        clone.start_all().unwrap();
+        for site in [&first, &second] {
+            problem(site, RIVAL).await;
+        }
+        let is_red = moving::wait_status(&clone, "the split", |it| !it.problem.is_empty());
+        is_red.await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_rebuilt_primary_does_not_take_its_promoted_source_for_a_clone() {
+async fn a_primary_that_is_rebuilt_far_down_the_chain_is_no_rival() {
     let mut first = Cluster::start(Options::new(1)).await.unwrap();
     let mut second = standby_of(&first).await;
     first.kill_all().unwrap();
     force(&second, Verb::Promote).await;
-    fs::remove_dir_all(&first.member(0).unwrap().data).unwrap();
-    first.set_flags(0, &[&follow(&second)]).unwrap();
-    first.start_all().unwrap();
-    ctl(&first, "move status --wait").unwrap();
-    // Each new leader calls its old source.
-    second.terminate(0).await.unwrap();
-    second.start_all().unwrap();
-    ctl(&second, "move status --wait").unwrap();
-    ctl(&first, "move status --wait").unwrap();
-    ctl(&first, "move cut --yes").unwrap();
+    let third = standby_of(&second).await;
+    let fourth = standby_of(&third).await;
+    rebuild(&mut first, &fourth);
+    // Each new leader turns to its old source.
+    for _ in 0..2 {
+        second.terminate(0).await.unwrap();
+        second.start_all().unwrap();
+        moving::wait_phase(&second, MovePhase::Open).await.unwrap();
+    }
+    ctl(&second, "move finish --yes").unwrap();
+    for site in [&first, &second] {
+        let is_well = moving::wait_status(site, "no problem", |it| it.problem.is_empty());
+        is_well.await.unwrap();
+    }
 }

@@ -20,7 +20,7 @@ use crate::hashes::{self, Hashes};
 use crate::member::{Concern, Local};
 use crate::notes::Note;
 use crate::source::{Connection, Spool, path};
-use crate::users::AUTH_TABLES;
+use crate::{users::AUTH_TABLES, writer};
 
 /// Comparisons are at least this far apart, and take at most a hundredth of the time.
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(300);
@@ -48,6 +48,7 @@ pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
         Note::EarlierEpochs.write(local, &points).await?;
     }
     Note::SourceEpoch.write(local, &epoch).await?;
+    writer::note(local, spool).await?;
     Note::SourceTimeline.write(local, &spool.timeline).await
 }
 

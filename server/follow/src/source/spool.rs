@@ -41,8 +41,8 @@ pub(crate) struct Spool {
     pub(crate) epoch: Option<EpochId>,
     /// Of a feed: the timeline in the source's archive; may be empty.
     pub(crate) timeline: String,
-    /// Of a feed: whether the source last opened by a promotion, if its release says so.
-    pub(crate) is_promoted: Option<bool>,
+    /// Of a feed: the cluster whose writes the source has, if it knows.
+    pub(crate) writer: Option<u64>,
     /// Of a feed: the source's Raft term.
     pub(crate) term: u64,
     /// The end of the stream, while the caller commits the changes that came before it.
@@ -89,7 +89,7 @@ impl Spool {
             users: None,
             epoch: None,
             timeline: String::new(),
-            is_promoted: None,
+            writer: None,
             term: 0,
             failure: None,
             source: Arc::clone(source),
@@ -157,7 +157,7 @@ impl Spool {
             self.users = sent.users.map(|users| (changes.len(), users));
             changes.extend(sent.changes);
             (self.epoch, self.timeline) = (self.epoch.max(sent.epoch), sent.timeline);
-            self.is_promoted = sent.is_promoted;
+            self.writer = sent.writer;
             self.index = self.index.max(reply.index);
             self.term = reply.header.as_ref().map_or(0, |it| it.raft_term);
             reply.header

@@ -182,7 +182,9 @@ impl Verb {
             // Only the source's leader knows whether its archive records this standby.
             let may_be_unrecorded =
                 status.problem.contains(RECORDING) || status.problem == LEADERLESS;
-            let kind = match is_forgotten || may_be_unrecorded {
+            // A new leader here may not have heard that rival yet.
+            let has_rival = rival::is_named_in(&status.problem);
+            let kind = match is_forgotten || may_be_unrecorded || has_rival {
                 true => Kind::Obstacle,
                 false => Kind::Warning,
             };

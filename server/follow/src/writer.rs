@@ -1,0 +1,101 @@
+//! Tells whose writes a cluster has, so that a promoted cluster knows its own standbys.
+//!
+//! A cluster id and an instance cannot: a clone has both, and a former standby may be a primary by
+//! now. So each promotion has a random id. The feed passes it down a chain of standbys, and the
+//! promoted cluster asks the one in its `--follow` for it.
+//!
+//! The question is an announcement without a phase, because a new field would break the literals of
+//! that message. Earlier releases refuse it. Bytes: docs/formats/move.md.
+
+use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase};
+
+use crate::error::Result;
+use crate::member::Local;
+use crate::source::{Connection, Spool, path};
+use crate::{notes::Note, rival};
+
+/// Whose writes another cluster has, or who has deposed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writer {
+    ThisCluster,
+    Another,
+    /// Also the answer of a cluster that takes writes itself.
+    Unknown,
+}
+
+/// The id of the promotion by which this cluster has opened.
+pub(crate) fn promotion(local: &Local) -> Option<u64> {
+    let mark = local.mark();
+    read(local, Note::Promotion).filter(|_| mark.is_promoted && !mark.follows())
+}
+
+/// Gives this cluster's promotion its id.
+pub(crate) async fn name_promotion(local: &Local) -> Result<()> {
+    let id = rand::random_range(1..=u64::MAX);
+    Note::Promotion.write(local, &id.to_string()).await
+}
+
+/// For the feed: the promotion, or else the instance, of the cluster at the head of the chain.
+pub(crate) fn of(local: &Local) -> Option<u64> {
+    let mark = local.mark();
+    match mark.follows() {
+        true => read(local, Note::Writer).filter(|_| !mark.is_halted),
+        false => promotion(local).or(Some(mark.instance).filter(|it| *it != 0)),
+    }
+}
+
+/// Commits the writer that the source's feed names.
+pub(crate) async fn note(local: &Local, spool: &Spool) -> Result<()> {
+    // A switchover holds the clients' writes, and must not wait for one more commit.
+    if local.phase() != MovePhase::Following {
+        return Ok(());
+    }
+    let id = spool.writer.map(|it| it.to_string()).unwrap_or_default();
+    Note::Writer.write(local, &id).await
+}
+
+pub(crate) async fn ask(local: &Local, other: &Connection) -> Writer {
+    let Some(own) = promotion(local) else {
+        return Writer::Unknown;
+    };
+    let question = AnnounceRequest {
+        instance: local.mark().instance,
+        cluster_id: local.cluster_id,
+        source_instance: own,
+        ..AnnounceRequest::default()
+    };
+    let answer: Result<AnnounceResponse> = other.call(path::ANNOUNCE, &question).await;
+    match answer.map_or(0, |it| it.instance) {
+        0 => Writer::Unknown,
+        id if id == own => Writer::ThisCluster,
+        _ => Writer::Another,
+    }
+}
+
+pub(crate) fn is_question(request: &AnnounceRequest) -> bool {
+    request.instance != 0 && request.phase() == MovePhase::None
+}
+
+/// Runs on the leader.
+pub(crate) async fn answer(local: &Local, question: &AnnounceRequest) -> Result<AnnounceResponse> {
+    let mark = local.mark();
+    let writer = match rival::heir(&mark) {
+        Some(heir) => {
+            // The heir asks as soon as it has deposed this cluster. Its clones come later.
+            if heir.instance == question.instance && !Note::Writer.is_set(local) {
+                let id = question.source_instance.to_string();
+                Note::Writer.write(local, &id).await?;
+            }
+            read(local, Note::Writer)
+        }
+        None => of(local).filter(|_| mark.follows()),
+    };
+    Ok(AnnounceResponse {
+        instance: writer.unwrap_or(0),
+        ..AnnounceResponse::default()
+    })
+}
+
+fn read(local: &Local, note: Note) -> Option<u64> {
+    note.read(local).parse().ok()
+}
