@@ -143,13 +143,16 @@ async fn release(session: &Session) -> Result<()> {
 
 /// Returns whether the source has taken the announcement.
 async fn announce(session: &Session, source: &Connection) -> Result<bool> {
-    let request = match writer::ask(session, source).await {
-        // It would take the call of a cluster that it follows through others for a rival's.
-        Writer::ThisCluster => return Ok(false),
-        Writer::Another => as_rival(session),
-        Writer::Unknown => session.announcement(),
-    };
-    let _: AnnounceResponse = source.call(path::ANNOUNCE, &request).await?;
+    let writer::Answer { writer, instance } = writer::ask(session, source).await;
+    // A cluster that was rebuilt behind this one's standbys would take the call for a rival's.
+    if writer == Writer::ThisCluster && instance != session.mark().source.instance {
+        return Ok(false);
+    }
+    // A source that follows must record this too, or the promotion would depose it once it opens.
+    session.announce(source).await?;
+    if writer == Writer::Another {
+        let _: AnnounceResponse = source.call(path::ANNOUNCE, &as_rival(session)).await?;
+    }
     Ok(true)
 }
 
@@ -222,13 +225,15 @@ async fn check_source(local: &Local, source: &Connection) -> Result<Place> {
     let has_twin = follows_twin(local, &status).await;
     local.set_concern(Concern::Split, has_twin.then(|| text.to_owned()));
     rival::relay(local, Some(&status));
-    Ok(match (status.phase(), writer::ask(local, source).await) {
-        (MovePhase::Following, Writer::ThisCluster) => Place::Released,
-        (MovePhase::Following, Writer::Another) => Place::Open,
-        (MovePhase::Deposed, Writer::Another) => Place::DeposedByAnother,
-        _ if takes_writes(local, &status) => Place::Open,
-        _ => Place::Released,
-    })
+    Ok(
+        match (status.phase(), writer::ask(local, source).await.writer) {
+            (MovePhase::Following, Writer::ThisCluster) => Place::Released,
+            (MovePhase::Following, Writer::Another) => Place::Open,
+            (MovePhase::Deposed, Writer::Another) => Place::DeposedByAnother,
+            _ if takes_writes(local, &status) => Place::Open,
+            _ => Place::Released,
+        },
+    )
 }
 
 /// Whether a healthy copy that seems to be this cluster's has a revision that it has not made.

@@ -31,7 +31,7 @@ pub(crate) struct FeedChanges {
     #[prost(string, tag = "4")]
     pub(crate) timeline: String,
     /// See [`crate::writer::of`]; `None` before 0.12.28.
-    #[prost(fixed64, optional, tag = "5")]
+    #[prost(fixed64, optional, tag = "6")]
     pub(crate) writer: Option<u64>,
 }
 

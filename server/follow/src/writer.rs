@@ -7,12 +7,19 @@
 //! The question is an announcement without a phase, because a new field would break the literals of
 //! that message. Earlier releases refuse it. Bytes: docs/formats/move.md.
 
+use std::time::Duration;
+
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase};
 
 use crate::error::Result;
 use crate::member::Local;
 use crate::source::{Connection, Spool, path};
 use crate::{notes::Note, rival};
+
+/// A few of the probes with which a standby measures its lag.
+pub(crate) const CURRENT_MILLIS_MAX: u64 = 5000;
+/// More revisions than a chain of current standbys can lag by.
+const BUMP_MIN: i64 = 10_000_000;
 
 /// Whose writes another cluster has, or who has deposed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +28,14 @@ pub(crate) enum Writer {
     Another,
     /// Also the answer of a cluster that takes writes itself.
     Unknown,
+}
+
+/// What [`ask`] has learned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Answer {
+    pub(crate) writer: Writer,
+    /// Of the cluster that has answered; else 0.
+    pub(crate) instance: u64,
 }
 
 /// The id of the promotion by which this cluster has opened.
@@ -38,10 +53,18 @@ pub(crate) async fn name_promotion(local: &Local) -> Result<()> {
 /// For the feed: the promotion, or else the instance, of the cluster at the head of the chain.
 pub(crate) fn of(local: &Local) -> Option<u64> {
     let mark = local.mark();
-    match mark.follows() {
-        true => read(local, Note::Writer).filter(|_| !mark.is_halted),
-        false => promotion(local).or(Some(mark.instance).filter(|it| *it != 0)),
+    if !mark.follows() {
+        let id = promotion(local).or(Some(mark.instance).filter(|it| *it != 0))?;
+        return Some(name(id, local.cluster_id));
     }
+    // A standby that is cut off has not heard of a promotion since, and its writer may be lost.
+    let lag = local.figures.borrow().current_at?.elapsed();
+    read(local, Note::Writer).filter(|_| lag < Duration::from_millis(CURRENT_MILLIS_MAX))
+}
+
+/// A recovered or forced copy keeps the id of the promotion, but has another cluster id.
+fn name(id: u64, cluster_id: u64) -> u64 {
+    id ^ cluster_id
 }
 
 /// Commits the writer that the source's feed names.
@@ -54,9 +77,12 @@ pub(crate) async fn note(local: &Local, spool: &Spool) -> Result<()> {
     Note::Writer.write(local, &id).await
 }
 
-pub(crate) async fn ask(local: &Local, other: &Connection) -> Writer {
+pub(crate) async fn ask(local: &Local, other: &Connection) -> Answer {
     let Some(own) = promotion(local) else {
-        return Writer::Unknown;
+        return Answer {
+            writer: Writer::Unknown,
+            instance: 0,
+        };
     };
     let question = AnnounceRequest {
         instance: local.mark().instance,
@@ -65,10 +91,18 @@ pub(crate) async fn ask(local: &Local, other: &Connection) -> Writer {
         ..AnnounceRequest::default()
     };
     let answer: Result<AnnounceResponse> = other.call(path::ANNOUNCE, &question).await;
-    match answer.map_or(0, |it| it.instance) {
+    let answer = answer.unwrap_or_default();
+    // A forced copy keeps the promotion's id, but the original's standbys lack its bump.
+    let lacks_bump = answer.phase() == MovePhase::Following
+        && local.revision().saturating_sub(answer.revision) > BUMP_MIN;
+    let writer = match answer.fenced_by {
         0 => Writer::Unknown,
-        id if id == own => Writer::ThisCluster,
+        id if id == name(own, local.cluster_id) && !lacks_bump => Writer::ThisCluster,
         _ => Writer::Another,
+    };
+    Answer {
+        writer,
+        instance: answer.instance,
     }
 }
 
@@ -86,13 +120,17 @@ pub(crate) async fn answer(local: &Local, question: &AnnounceRequest) -> Result<
                 let id = question.source_instance.to_string();
                 Note::Writer.write(local, &id).await?;
             }
-            read(local, Note::Writer)
+            // A recovery of the heir inherits the failover.
+            read(local, Note::Writer).map(|id| name(id, question.cluster_id))
         }
         None => of(local).filter(|_| mark.follows()),
     };
     Ok(AnnounceResponse {
-        instance: writer.unwrap_or(0),
-        ..AnnounceResponse::default()
+        instance: mark.instance,
+        fenced_by: writer.unwrap_or(0),
+        phase: mark.phase,
+        revision: local.revision(),
+        index: 0,
     })
 }
 

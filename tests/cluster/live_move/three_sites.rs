@@ -141,3 +141,41 @@ async fn a_primary_that_is_rebuilt_far_down_the_chain_is_no_rival() {
         is_well.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_promotion_that_a_standby_has_heard_does_not_depose_it_once_it_opens() {
+    let first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = standby_of(&first).await;
+    let mut third = standby_of(&second).await;
+    second.kill_all().unwrap();
+    force(&third, Verb::Promote).await;
+    third.kill_all().unwrap();
+    second.start_all().unwrap();
+    ctl(&second, "move status --wait").unwrap();
+    third.start_all().unwrap();
+    problem(&second, RIVAL).await;
+    third.kill_all().unwrap();
+    force(&second, Verb::Cut).await;
+    // Its new leader has forgotten the calls, so the next report shows a call after the cut.
+    restart(&mut second, &[&follow(&first)]).await;
+    third.start_all().unwrap();
+    problem(&second, RIVAL).await;
+    put(&second, 0, "k", "still open").await;
+}
+
+#[tokio::test]
+async fn a_forced_copy_of_a_promoted_cluster_reports_the_split() {
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = standby_of(&first).await;
+    first.kill_all().unwrap();
+    force(&second, Verb::Promote).await;
+    rebuild(&mut first, &second);
+    let mut copy = twin_of(&mut second, Options::new(1)).await;
+    let bump = "--force-new-cluster-bump-amount=3000000000";
+    copy.set_flags(0, &["--force-new-cluster", bump]).unwrap();
+    copy.start_all().unwrap();
+    copy.wait_ready().await.unwrap();
+    restart(&mut copy, &[&follow(&first)]).await;
+    problem(&copy, UNDEPOSED).await;
+    problem(&first, RIVAL).await;
+}

@@ -19,9 +19,6 @@ use crate::{notes::Note, release, rival};
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A few of the probes with which a standby measures its lag.
-const CURRENT_MILLIS_MAX: u64 = 5000;
-
 /// A few rounds of the leader's guard.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -136,7 +133,7 @@ impl Verb {
             status.phase() == MovePhase::Following
                 && status.source_cluster_id != self.local.cluster_id
                 && status.problem.is_empty()
-                && status.lag_millis? < CURRENT_MILLIS_MAX,
+                && status.lag_millis? < crate::writer::CURRENT_MILLIS_MAX,
         )
     }
 
