@@ -15,7 +15,7 @@ pub(crate) const NAME: &str = "restored.json";
 pub struct RestorePoint {
     /// The state that was restored.
     pub parent: Parent,
-    /// `None` for an unattended restore, which gives up nothing.
+    /// `None` for an unattended restore before 0.12.28. A later one writes no record.
     pub listing: Option<Listing>,
 }
 

@@ -1,6 +1,6 @@
 //! The claim with which an unattended restore names its cluster as the archive's next owner.
 
-use quoin_archive::{Error, Heir, Owner, Parent, RestorePoint};
+use quoin_archive::{Error, Heir, Owner, Parent};
 
 use super::founding::History;
 use super::succession::{name_heir, owner_of};
@@ -43,13 +43,6 @@ impl History {
             return Ok(false);
         }
         let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
-        // An earlier operator's listing does not hold for this cluster. Without one there is no
-        // write, which could stall and then replace a later operator's.
-        let recorded = RestorePoint::read(&*self.storage, &parent)?;
-        if let Some(mut point) = recorded.filter(|it| it.listing.is_some()) {
-            point.listing = None;
-            point.write(&*self.storage)?;
-        }
         let heir = Heir {
             cluster_id,
             first_revision: self.first_revision(),
@@ -61,7 +54,7 @@ impl History {
         if let Some(&site) = sites.first() {
             heir.write_claimant(&*self.storage, site)?;
         }
-        // Those writes may have been slow.
+        // That write may have been slow.
         let Some(present) = self.unchanged_owner()? else {
             return Ok(false);
         };
