@@ -21,16 +21,17 @@
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
 //! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
 //! role since. `v12-forced` is a standby at revision 2 that was forced. `v12-unseeded` has never
-//! reached its source.
+//! reached its source. `v12-heir` was promoted, and has deposed `v12-deposed`.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
 use quoin_proto::etcdserverpb::{
     HashKvRequest, LeaseLeasesRequest, maintenance_client::MaintenanceClient,
 };
+use quoin_proto::quoinapipb::{AnnounceRequest, move_client::MoveClient};
 use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveStatusResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{golden::testdata, moving, upgrade::unpack};
+use quoin_tests::{golden::testdata, moving, upgrade::unpack, wait};
 
 use crate::client_tls::{command, finish};
 use crate::support::{get, put, put_request};
@@ -225,6 +226,33 @@ async fn a_recorded_survivor_owes_its_bump_to_the_promotion() {
     };
     moving::complete(&standby, 0, promote).await.unwrap();
     assert_eq!(put(&standby, 0, "k", "new").await, 2_100_000_003);
+}
+
+#[tokio::test]
+async fn a_recorded_heir_and_its_deposed_source_know_the_id_of_the_promotion() {
+    let deposed = start(Options::new(1), Some("v12-deposed"));
+    moving::wait_phase(&deposed, MovePhase::Deposed)
+        .await
+        .unwrap();
+    let question = AnnounceRequest {
+        instance: 1,
+        source_instance: 1,
+        ..AnnounceRequest::default()
+    };
+    let mut client = MoveClient::new(deposed.channel(0).unwrap());
+    let answer = client.announce(question).await.unwrap().into_inner();
+    assert_eq!(answer.fenced_by, 15_438_845_442_879_367_612);
+
+    let options = moving::following(Options::new(1), &deposed.urls());
+    let heir = start(options, Some("v12-heir"));
+    // That is refused for as long as the source does not accept this cluster as its heir.
+    let finish = async || {
+        let done = moving::complete(&heir, 0, moving::request(Verb::Finish)).await;
+        done.map_err(|error| error.to_string())
+    };
+    wait::until("the failover", wait::DEADLINE, finish)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

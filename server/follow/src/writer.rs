@@ -62,7 +62,7 @@ pub(crate) fn of(local: &Local) -> Option<u64> {
     read(local, Note::Writer).filter(|_| lag < Duration::from_millis(CURRENT_MILLIS_MAX))
 }
 
-/// A recovered or forced copy keeps the id of the promotion, but has another cluster id.
+/// A recovered copy keeps the id of the promotion, but has another cluster id.
 fn name(id: u64, cluster_id: u64) -> u64 {
     id ^ cluster_id
 }

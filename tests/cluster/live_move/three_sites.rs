@@ -7,7 +7,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
 use super::split_brain::{standby_of, twin_of};
-use super::support::{ctl, follow, force, problem, restart};
+use super::support::{ctl, eventually, follow, force, problem, restart};
 use crate::support::put;
 
 const UNDEPOSED: &str = "or the cluster that it follows, takes writes";
@@ -135,7 +135,7 @@ async fn a_primary_that_is_rebuilt_far_down_the_chain_is_no_rival() {
         second.start_all().unwrap();
         moving::wait_phase(&second, MovePhase::Open).await.unwrap();
     }
-    ctl(&second, "move finish --yes").unwrap();
+    eventually(&second, "move finish --yes", "the failover is complete").await;
     for site in [&first, &second] {
         let is_well = moving::wait_status(site, "no problem", |it| it.problem.is_empty());
         is_well.await.unwrap();
