@@ -252,7 +252,7 @@ async fn follows_twin(local: &Local, status: &MoveStatusResponse) -> bool {
 fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let followed = status.source_cluster_id;
-    let follows_us = followed == 0 || names_us(local, followed);
+    let follows_us = followed == 0 || names_us(local, followed) && !misses_promotion(local, status);
     match status.phase() {
         MovePhase::None | Open | Returning => true,
         Seeding | Following | Cutting => !follows_us,
@@ -264,6 +264,22 @@ fn takes_writes(local: &Local, status: &MoveStatusResponse) -> bool {
 /// the same id, and a former standby may be a primary by now.
 fn names_us(local: &Local, cluster_id: u64) -> bool {
     cluster_id == local.cluster_id || local.mark().has_standby(cluster_id)
+}
+
+/// Whether a copy is current with its writer, but lacks the revisions that this promotion skipped.
+/// This is all the evidence if the promotion has no id, or an earlier release is in the chain.
+fn misses_promotion(local: &Local, status: &MoveStatusResponse) -> bool {
+    let mark = local.mark();
+    // The promotion has compacted past its bump. A true copy can lag behind a later compaction too,
+    // but not by half of that way.
+    let halfway = mark.cut_revision.midpoint(local.store.compact_revision());
+    mark.is_promoted && is_current_copy(status) && status.revision < halfway
+}
+
+/// Whether the cluster with `status` has just been level with its source.
+pub(crate) fn is_current_copy(status: &MoveStatusResponse) -> bool {
+    let is_recent = |lag| lag < writer::CURRENT_MILLIS_MAX;
+    status.phase() == MovePhase::Following && status.lag_millis.is_some_and(is_recent)
 }
 
 /// A source that an operator has restored after the promotion has skipped this cluster's revisions.

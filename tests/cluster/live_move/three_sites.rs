@@ -20,8 +20,9 @@ async fn switch(from: &mut Cluster, to: &Cluster) {
     ctl(from, "move status --wait").unwrap();
 }
 
-#[tokio::test]
-async fn a_promotion_beside_a_primary_that_was_once_its_standby_is_reported() {
+/// The first cluster follows the second, which is stopped and follows the third. That one takes the
+/// writes, and was once the first one's standby.
+async fn switched_twice() -> [Cluster; 3] {
     let mut first = Cluster::start(Options::new(1)).await.unwrap();
     put(&first, 0, "k", "v").await;
     let mut second = standby_of(&first).await;
@@ -36,6 +37,22 @@ async fn a_promotion_beside_a_primary_that_was_once_its_standby_is_reported() {
         .unwrap();
     switch(&mut second, &third).await;
     second.kill_all().unwrap();
+    [first, second, third]
+}
+
+#[tokio::test]
+async fn a_promotion_without_an_id_is_reported_by_its_bump() {
+    let [mut first, mut second, _third] = switched_twice().await;
+    restart(&mut first, &[]).await;
+    force(&first, Verb::Promote).await;
+    second.start_all().unwrap();
+    restart(&mut first, &[&follow(&second)]).await;
+    problem(&first, UNDEPOSED).await;
+}
+
+#[tokio::test]
+async fn a_promotion_beside_a_primary_that_was_once_its_standby_is_reported() {
+    let [first, mut second, third] = switched_twice().await;
     force(&first, Verb::Promote).await;
     second.start_all().unwrap();
     problem(&first, UNDEPOSED).await;

@@ -130,10 +130,9 @@ impl Verb {
         let source = link.shared_now().await.ok()?;
         let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await.ok()?;
         Some(
-            status.phase() == MovePhase::Following
+            release::is_current_copy(&status)
                 && status.source_cluster_id != self.local.cluster_id
-                && status.problem.is_empty()
-                && status.lag_millis? < crate::writer::CURRENT_MILLIS_MAX,
+                && status.problem.is_empty(),
         )
     }
 
