@@ -15,7 +15,7 @@ pub(crate) const NAME: &str = "restored.json";
 pub struct RestorePoint {
     /// The state that was restored.
     pub parent: Parent,
-    /// `None` for an unattended restore before 0.12.28. A later one writes no record.
+    /// `None` for an unattended restore, which gives up nothing.
     pub listing: Option<Listing>,
 }
 
@@ -51,6 +51,28 @@ impl RestorePoint {
     /// The storage failed.
     pub fn write(&self, storage: &dyn Storage) -> Result<(), Error> {
         document::write(storage, NAME, self)
+    }
+
+    /// Removes the listing of an operator who has discarded an earlier restore of `parent`.
+    ///
+    /// The leader of an unattended restore's cluster does this, and not that restore: its write
+    /// could stall, and replace the listing of an operator to whom it then gives way.
+    ///
+    /// # Errors
+    /// The write failed.
+    pub fn drop_listing(storage: &dyn Storage, parent: &Parent) -> Result<(), Error> {
+        // An old record may be in cold storage, which must not keep the cluster from its uploads.
+        match Self::read(storage, parent) {
+            Ok(Some(Self {
+                parent,
+                listing: Some(_),
+            })) => Self {
+                parent,
+                listing: None,
+            }
+            .write(storage),
+            _ => Ok(()),
+        }
     }
 
     /// How far an operator has seen `other`, if later objects would be news to that operator.

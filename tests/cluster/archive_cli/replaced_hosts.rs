@@ -318,17 +318,22 @@ async fn a_take_over_during_the_pause_of_a_claim_undoes_that_claim() {
 }
 
 #[tokio::test]
-async fn the_listing_of_a_discarded_restore_stays_and_excuses_no_unattended_one() {
+async fn the_listing_of_a_discarded_restore_excuses_no_unattended_one() {
     let mut site = production().await;
     let owner = site.wait_roles(&["owner"]).await.remove(0);
     site.cluster.kill_all().unwrap();
     drop(claim(&site));
     site.run(&format!("archive take-over archive --timeline={owner}"), 0);
     let record = site.path("archive/restored.json");
-    let listing = fs::read(&record).unwrap();
+    let has_listing = || {
+        !fs::read_to_string(&record)
+            .unwrap()
+            .contains(r#""listing":null"#)
+    };
+    assert!(has_listing());
     site.lose_disk();
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
-    assert_eq!(fs::read(&record).unwrap(), listing);
+    assert!(!has_listing());
     fs::write(site.path(&format!("archive/{owner}/standby.json")), "true").unwrap();
     site.wait_roles(&["rival", "rival"]).await;
 }

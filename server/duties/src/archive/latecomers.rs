@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Error, Heir, Owner, Parent, RestorePoint, Storage, Timeline};
+use quoin_archive::{Error, Owner, Parent, RestorePoint, Storage, Timeline};
 use quoin_offline::archive::Catalog;
 use quoin_store::mvcc::change_set::Position;
 
@@ -107,17 +107,8 @@ fn has_operator_missed(other: &Timeline, own: &Timeline, now: i64) -> Result<boo
 /// Whether `former` has records for whose deletion the unattended restore of `own` would have
 /// waited. An operator's restore leaves them, and its owner is presumed once `owner.json` is lost.
 fn has_objected(former: &Timeline, own: &Timeline) -> Result<bool, Error> {
-    Ok((former.has_standby()? || former.is_superseded()?) && !has_operator_chosen(own)?)
-}
-
-/// An unattended restore leaves the listing of an earlier, discarded one alone: its write could
-/// stall, and replace that of a later one.
-fn has_operator_chosen(own: &Timeline) -> Result<bool, Error> {
-    let Some(listing) = RestorePoint::of(own)?.and_then(|it| it.listing) else {
-        return Ok(false);
-    };
-    let is_take_over = listing.time == own.began();
-    Ok(is_take_over || !matches!(Heir::claimant(own.storage())?, Some((_, None))))
+    Ok((former.has_standby()? || former.is_superseded()?)
+        && RestorePoint::of(own)?.is_none_or(|it| it.listing.is_none()))
 }
 
 /// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.

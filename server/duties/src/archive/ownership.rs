@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
+use quoin_archive::{Heir, Owner, Parent, RestorePoint, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
@@ -273,6 +273,9 @@ pub(super) fn announce(
             if let Some(heir) = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin)) {
                 noted?;
                 heir.timeline = id;
+                if heir.is_presumed {
+                    RestorePoint::drop_listing(&**storage, &heir.parent)?;
+                }
                 // The quoinctl of 0.8.0 leaves no source in the directory.
                 timeline.write_source(&Source {
                     parent: heir.parent.clone(),
