@@ -33,8 +33,8 @@ impl History {
         })
     }
 
-    /// Names the cluster that the hosts `sites` have restored as the archive's next owner, or returns
-    /// false if another has claimed it since the listing. A live owner contests that. Blocks.
+    /// Names the cluster that the hosts `sites` have restored as the archive's next owner, which a
+    /// live owner contests. Returns false if another has claimed it since the listing. Blocks.
     ///
     /// # Errors
     /// The storage failed.
