@@ -13,7 +13,7 @@ use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::is_id;
-use crate::{Error, Head, Listing, RestorePoint, Storage, Timeline, document};
+use crate::{Error, Head, Listing, RestorePoint, Source, Storage, Timeline, document};
 
 pub(crate) const NAME: &str = "owner.json";
 /// A field of the owner would be simpler, but 0.8.0 takes an unknown field for damage.
@@ -162,8 +162,7 @@ impl Owner {
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
-        // The source may be in cold storage.
-        if let Ok(Some(source)) = timeline.source() {
+        if let Some(source) = self.last_source(timeline) {
             // This outlasts a loss of `owner.json`, after which every owner is a presumed one.
             let (time, ends) = (timeline.began(), timeline.outlived()?);
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));
@@ -176,6 +175,13 @@ impl Owner {
             ..Self::default()
         };
         decided.write(timeline.storage())
+    }
+
+    /// The source of `timeline`, which ends the line, or of the owner from which it was forced.
+    fn last_source(&self, timeline: &Timeline) -> Option<Source> {
+        // A source may be in cold storage.
+        let source = |id: &String| timeline.sibling(id).source().ok().flatten();
+        self.line.iter().rev().find_map(source)
     }
 
     /// Makes the heir the owner, if it has begun its timeline.

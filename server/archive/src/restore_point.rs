@@ -45,6 +45,22 @@ impl RestorePoint {
         Ok(document::read(storage, NAME)?.filter(|it: &Self| it.parent == *parent))
     }
 
+    /// Whether no operator has restored `timeline`, or has listed the archive since it began.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn is_unattended(timeline: &Timeline) -> Result<bool, Error> {
+        let Some(Self {
+            parent,
+            listing: Some(listing),
+        }) = document::read(timeline.storage(), NAME)?
+        else {
+            return Ok(true);
+        };
+        let is_listed = listing.ends.contains_key(timeline.id());
+        Ok(!is_listed && timeline.source()?.is_none_or(|it| it.parent != parent))
+    }
+
     /// Replaces the object.
     ///
     /// # Errors

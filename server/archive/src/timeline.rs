@@ -51,6 +51,11 @@ impl Timeline {
             .collect())
     }
 
+    /// Another timeline of the same archive.
+    pub(crate) fn sibling(&self, id: &str) -> Self {
+        Self::new(Arc::clone(&self.storage), id)
+    }
+
     /// The name of the folder.
     pub fn id(&self) -> &str {
         &self.id

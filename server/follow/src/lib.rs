@@ -53,3 +53,4 @@ pub use source::{
     CLIENT_VERSION, Call, Congestion, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies,
     Source, Wire, WireError,
 };
+pub use writer::is_question;

@@ -95,6 +95,12 @@ impl Note {
         rest.split_once(' ').map(|(_, text)| text.to_owned())
     }
 
+    /// The text that was written last, whatever its subject.
+    pub(crate) fn read_last(self, local: &Local) -> Option<String> {
+        let stored = local.cluster.published_name(MOVE_NOTE_ID + self as u64)?;
+        stored.split_once(' ').map(|(_, text)| text.to_owned())
+    }
+
     pub(crate) fn number(self, local: &Local) -> Option<i64> {
         self.read(local).parse().ok()
     }

@@ -143,14 +143,19 @@ async fn release(session: &Session) -> Result<()> {
 
 /// Returns whether the source has taken the announcement.
 async fn announce(session: &Session, source: &Connection) -> Result<bool> {
-    let writer::Answer { writer, instance } = writer::ask(session, source).await;
+    let answer = writer::ask(session, source).await?;
+    // The source has taken the writes back since this promotion, which must not depose it.
+    if answer.is_successor {
+        warn_successor(session, source).await;
+        return Ok(false);
+    }
     // A cluster that was rebuilt behind this one's standbys would take the call for a rival's.
-    if writer == Writer::ThisCluster && instance != session.mark().source.instance {
+    if answer.writer == Writer::ThisCluster && answer.instance != session.mark().source.instance {
         return Ok(false);
     }
     // A source that follows must record this too, or the promotion would depose it once it opens.
     session.announce(source).await?;
-    if writer == Writer::Another {
+    if answer.writer == Writer::Another {
         let _: AnnounceResponse = source.call(path::ANNOUNCE, &as_rival(session)).await?;
     }
     Ok(true)
@@ -225,15 +230,20 @@ async fn check_source(local: &Local, source: &Connection) -> Result<Place> {
     let has_twin = follows_twin(local, &status).await;
     local.set_concern(Concern::Split, has_twin.then(|| text.to_owned()));
     rival::relay(local, Some(&status));
-    Ok(
-        match (status.phase(), writer::ask(local, source).await.writer) {
-            (MovePhase::Following, Writer::ThisCluster) => Place::Released,
-            (MovePhase::Following, Writer::Another) => Place::Open,
-            (MovePhase::Deposed, Writer::Another) => Place::DeposedByAnother,
-            _ if takes_writes(local, &status) => Place::Open,
-            _ => Place::Released,
-        },
-    )
+    let writer = match status.phase() {
+        // A source that was just deposed notes its heir's promotion at this question.
+        MovePhase::Following | MovePhase::Deposed => {
+            writer::ask(local, source).await.unwrap_or_default().writer
+        }
+        _ => Writer::Unknown,
+    };
+    Ok(match (status.phase(), writer) {
+        (MovePhase::Following, Writer::ThisCluster) => Place::Released,
+        (MovePhase::Following, Writer::Another) => Place::Open,
+        (MovePhase::Deposed, Writer::Another) => Place::DeposedByAnother,
+        _ if takes_writes(local, &status) => Place::Open,
+        _ => Place::Released,
+    })
 }
 
 /// Whether a healthy copy that seems to be this cluster's has a revision that it has not made.

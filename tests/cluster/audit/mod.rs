@@ -192,3 +192,15 @@ async fn control_and_direction_characters_reach_the_file_as_escapes() {
             .all(|byte| matches!(byte, b' '..=b'~' | b'\n'))
     );
 }
+
+#[tokio::test]
+async fn the_repeated_question_of_a_promoted_cluster_has_no_line() {
+    let log = Log::new();
+    let cluster = Cluster::start(log.options()).await.unwrap();
+    let caller = Caller::new(&cluster, 0);
+    let question = json!({"cluster_id": 26, "instance": 1, "source_instance": 2});
+    caller.ok("Move.Announce", question).await;
+    caller.ok("Move.Announce", json!({"cluster_id": 27})).await;
+    let first = log.line(0, &json!({"outcome": "ok"})).await;
+    assert_eq!(first["standby_cluster"], "1b");
+}

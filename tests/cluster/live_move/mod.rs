@@ -5,6 +5,7 @@ mod fail_closed;
 mod late_writes;
 mod leases;
 mod manual;
+mod old_volumes;
 mod promotion;
 mod redials;
 mod restores;

@@ -54,7 +54,7 @@ pub(super) fn return_on_copy(cluster: &mut Cluster) {
 }
 
 /// The second has taken the writes over, and has a copy of its volume from before.
-async fn switched() -> (Cluster, Cluster) {
+pub(super) async fn switched() -> (Cluster, Cluster) {
     let (mut a, mut b) = pair(Options::new(1), 1).await;
     copy_volume(&mut b).await;
     restart(&mut a, &[&follow(&b)]).await;

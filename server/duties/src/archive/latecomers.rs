@@ -62,40 +62,53 @@ fn grown_former(
     // A former owner's records may be in cold storage.
     let mut seen = predecessor.outlived().unwrap_or_default();
     seen.extend(own.outlived()?);
-    let restored = own
-        .source()?
-        .map(|it| it.parent)
-        .filter(|_| owner.is_presumed);
+    // No operator has decided since `former` was the owner, so none has given anything of it up.
+    let mut is_unattended = owner.is_presumed;
     for (child, former) in line.iter().zip(&line[1..]) {
-        let restored = restored.as_ref().filter(|it| it.timeline == former.id());
+        let is_own = child.id() == own.id();
+        let source = readable(child.source(), is_own)?.map(|it| it.parent);
+        let point = readable(RestorePoint::of(child), is_own)?;
+        let restored = source.filter(|it| is_unattended && it.timeline == former.id());
+        is_unattended &= match is_own {
+            true => point.as_ref().is_none_or(|it| it.listing.is_none()),
+            false => RestorePoint::is_unattended(child).unwrap_or(false),
+        };
+        // Whoever has restored the owner, it lacks what came after its source.
+        let restored = restored.filter(|_| is_own || is_unattended);
         let mut known = seen
             .get(former.id())
             .copied()
-            .max(restored.map(Parent::position));
-        let point = || match RestorePoint::of(child) {
-            Err(_) if child.id() != own.id() => Ok(None),
-            read => read,
-        };
+            .max(restored.as_ref().map(Parent::position));
         if known.is_none() {
-            known = point()?.map_or(Ok(None), |it| it.seen_end(former, now))?;
+            known = (point.as_ref()).map_or(Ok(None), |it| it.seen_end(former, now))?;
         }
-        let is_late = match (known, restored) {
-            (None, _) => false,
-            (Some(known), Some(_)) => {
-                has_objected(former, own).unwrap_or(false) || has_grown(former, child, known)?
-            }
-            // A cluster that an operator has replaced may still run.
-            (Some(known), None) => {
-                has_grown(former, child, known)?
-                    && former.may_have_ended_by(known, child.began(), now)?
-                    && !point()?.is_some_and(|it| it.gives_up_end_of(former))
-            }
+        let Some(known) = known else { continue };
+        let is_late = if is_unattended || restored.is_some() {
+            is_unattended && restored.is_some() && has_objected(former)
+                || has_grown(former, child, known)?
+        } else {
+            // A cluster that an operator has replaced may still run. The child's clock may have
+            // been behind at its start, which cannot have come before the operator's listing.
+            let listed = point
+                .as_ref()
+                .and_then(|it| Some(it.listing.as_ref()?.time));
+            let replaced_at = child.began().max(listed.unwrap_or_default());
+            has_grown(former, child, known)?
+                && former.may_have_ended_by(known, replaced_at, now)?
+                && !point.as_ref().is_some_and(|it| it.gives_up_end_of(former))
         };
         if is_late {
             return Ok(Some(former.id().to_owned()));
         }
+        // Before 0.12.28 an unattended restore replaced the record of earlier operators.
+        is_unattended &= point.is_none();
     }
     Ok(None)
+}
+
+/// A former owner's records may be in cold storage, and then count as absent.
+fn readable<T>(read: Result<Option<T>, Error>, is_own: bool) -> Result<Option<T>, Error> {
+    read.or_else(|error| if is_own { Err(error) } else { Ok(None) })
 }
 
 /// Whether `other` has objects that the operator who restored `own` could not see.
@@ -104,11 +117,9 @@ fn has_operator_missed(other: &Timeline, own: &Timeline, now: i64) -> Result<boo
     seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
 }
 
-/// Whether `former` has records for whose deletion the unattended restore of `own` would have
-/// waited. An operator's restore leaves them, and its owner is presumed once `owner.json` is lost.
-fn has_objected(former: &Timeline, own: &Timeline) -> Result<bool, Error> {
-    Ok((former.has_standby()? || former.is_superseded()?)
-        && RestorePoint::of(own)?.is_none_or(|it| it.listing.is_none()))
+/// Whether `former` has records for whose deletion an unattended restore would have waited.
+fn has_objected(former: &Timeline) -> bool {
+    former.has_standby().unwrap_or(false) || former.is_superseded().unwrap_or(false)
 }
 
 /// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.

@@ -25,9 +25,6 @@ const HEIR_LOOKS_MAX: u32 = 60;
 /// After this many failed looks in a row, the cause may keep a restore from reading the owner too.
 const FAILED_LOOKS_MAX: u32 = 2;
 
-/// Stands for the timeline of a restored cluster that has uploaded no base.
-const CLAIM: &str = "a restore with --take-over";
-
 /// What the owner's leader has found at its earlier looks.
 #[derive(Debug, Default)]
 struct Memory {
@@ -137,7 +134,7 @@ pub(super) fn period(worker: &Worker) -> Duration {
     )
 }
 
-/// Returns the standing, and the other timelines that cause it.
+/// Returns the standing, and the other timelines that cause it. A claim has no timeline yet.
 async fn look(
     worker: &Worker,
     timeline: &Timeline,
@@ -179,7 +176,7 @@ async fn look(
                 .chain(owner.contested_by.as_deref());
             let is_claimed = owner.heir.as_ref().is_some_and(|it| !it.is_presumed);
             Ok(match is_owner(&owner) {
-                true if is_claimed => (Standing::Shared, CLAIM.to_owned()),
+                true if is_claimed => (Standing::Shared, String::new()),
                 true if has_changed || moved.is_empty() => (Standing::Owner, String::new()),
                 true => (Standing::Shared, moved.join(",")),
                 false => (
@@ -322,10 +319,10 @@ fn log(standing: Standing, timeline: &Timeline, other: &str) {
     match standing {
         Standing::Unknown => {}
         Standing::Owner => tracing::info!(timeline, "this cluster owns the archive"),
-        Standing::Shared if other == CLAIM => tracing::warn!(
+        Standing::Shared if other.is_empty() => tracing::warn!(
             timeline,
-            "{CLAIM} has claimed this archive, so an unattended restore would wait for an \
-             operator; if it is discarded, run `quoinctl archive take-over URL \
+            "a restore with --take-over has claimed this archive, so an unattended restore would \
+             wait for an operator; if it is discarded, run `quoinctl archive take-over URL \
              --timeline={timeline}`"
         ),
         Standing::Shared => tracing::warn!(

@@ -66,8 +66,7 @@ pub(super) fn add(line: &mut Line, member: Observed<'_>, name: &str, message: &[
             fields.set_id("standby_cluster", request.cluster_id);
             fields.set("phase", named(request.phase, MovePhase::as_str_name));
             fields.set_flag("promoted", request.is_promoted);
-            // Without a phase it is a question, which a promoted cluster repeats every few seconds.
-            line.is_always = request.instance == 0 || request.phase() != MovePhase::None;
+            line.is_always = !quoin_follow::is_question(&request);
         }
         "Authenticate" => {
             // An unknown name may be a password that was typed in the wrong place.

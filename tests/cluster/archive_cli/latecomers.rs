@@ -1,0 +1,111 @@
+//! Objects that are copied back only after the archive has changed its owner more than once, or
+//! while a clock was wrong.
+
+use std::{fs, path::PathBuf};
+
+use quoin_tests::{cluster::Options, wait};
+
+use super::clock::shift_clock;
+use super::fixture::{Site, wait_gauge};
+use super::ownership::{BUMP, MANAGED, production, start_and_write};
+use crate::wrong_data::copy;
+
+/// How a cluster gets a new timeline.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Loss,
+    ForcedStart,
+    OperatorRestore,
+}
+
+impl Site {
+    /// Returns once the new timeline, which is number `count`, owns the archive.
+    async fn suffer(&mut self, event: Event, count: usize) {
+        match event {
+            Event::Loss => self.lose_disk(),
+            Event::OperatorRestore => drop(self.restore(&format!("{BUMP} --take-over")).await),
+            Event::ForcedStart => {
+                self.cluster.terminate(0).await.unwrap();
+                let flags = ["--force-new-cluster", "--manage-membership=false"];
+                self.cluster.set_flags(0, &flags).unwrap();
+                self.cluster.start_all().unwrap();
+                // For the next start.
+                self.cluster.set_flags(0, &[]).unwrap();
+            }
+        }
+        self.cluster.wait_ready().await.unwrap();
+        self.write(&["put who heir"]).await;
+        self.wait_line(count).await;
+    }
+
+    /// Waits until the cluster owns the archive as the last of `count` owners, and returns them.
+    async fn wait_line(&self, count: usize) -> Vec<String> {
+        let line = wait::until("the owners", wait::DEADLINE, async || {
+            let owner = quoin_archive::Owner::read(&*self.storage()).unwrap();
+            let owner = owner.unwrap_or_default();
+            let is_sole = owner.line.len() == count && owner.contested_by.is_none();
+            is_sole
+                .then(|| owner.line.clone())
+                .ok_or(format!("{owner:?}"))
+        });
+        let line = line.await.unwrap();
+        wait_gauge(&self.cluster, "owner", |it| it == 1).await;
+        line
+    }
+
+    fn first_folder(&self) -> PathBuf {
+        self.head().with_file_name("")
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_was_behind_at_a_restore_hides_no_late_segments() {
+    use Event::{ForcedStart, Loss, OperatorRestore};
+    for events in [&[OperatorRestore][..], &[Loss, Loss], &[Loss, ForcedStart]] {
+        let mut site = Site::start(Options::new(1).interposed().flags([MANAGED])).await;
+        site.write(&["put who early"]).await;
+        site.wait_line(1).await;
+        site.cluster.terminate(0).await.unwrap();
+        let folder = site.first_folder();
+        copy(&folder, &site.path("early"));
+        start_and_write(&mut site.cluster, "late").await;
+        site.cluster.kill_all().unwrap();
+        fs::rename(&folder, site.path("whole")).unwrap();
+        fs::rename(site.path("early"), &folder).unwrap();
+
+        shift_clock(&site, -10);
+        for (place, event) in events.iter().enumerate() {
+            site.suffer(*event, place + 2).await;
+            shift_clock(&site, 0);
+            site.write(&["put who corrected"]).await;
+        }
+        copy(&site.path("whole"), &folder);
+        wait_gauge(&site.cluster, "owner", |it| it == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_late_record_of_a_standby_contests_later_owners_until_an_operator_decides() {
+    for second in [Event::Loss, Event::ForcedStart] {
+        let mut site = production().await;
+        let folder = site.first_folder();
+        site.suffer(Event::Loss, 2).await;
+        site.suffer(second, 3).await;
+        let own = site.wait_line(3).await.remove(2);
+        fs::write(folder.join("standby.json"), "true").unwrap();
+        wait_gauge(&site.cluster, "owner", |it| it == 0).await;
+        site.run(&format!("archive take-over archive --timeline={own}"), 0);
+        site.wait_line(3).await;
+        site.suffer(Event::Loss, 4).await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_that_an_operator_has_overruled_is_not_late_after_further_losses() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    fs::write(site.first_folder().join("standby.json"), "true").unwrap();
+    site.suffer(Event::OperatorRestore, 2).await;
+    site.suffer(Event::Loss, 3).await;
+    site.suffer(Event::Loss, 4).await;
+}
