@@ -15,7 +15,7 @@ use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
 use crate::tail::Tail;
 use crate::users::{FeedChanges, Users};
-use crate::{release, rival, writer};
+use crate::{release, rival, spent, writer};
 
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Entries that are applied within this time share a message.
@@ -105,12 +105,16 @@ impl Sender {
 }
 
 /// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
-pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
+pub(crate) async fn hear(
+    local: &Local,
+    standby: AnnounceRequest,
+    promotion: Option<u64>,
+) -> Result<AnnounceResponse> {
     confirm(local).await?;
     if writer::is_question(&standby) {
         return writer::answer(local, &standby).await;
     }
-    let answer = answer(local, standby).await;
+    let answer = answer(local, standby, promotion).await;
     // The status of a drill says already that the caller, its old source, keeps the clients.
     if !release::is_drill(local) {
         rival::hear(local, standby);
@@ -118,7 +122,11 @@ pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<Anno
     answer
 }
 
-async fn answer(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceResponse> {
+async fn answer(
+    local: &Local,
+    mut standby: AnnounceRequest,
+    promotion: Option<u64>,
+) -> Result<AnnounceResponse> {
     let mark = local.mark();
     if local.phase() == MovePhase::Seeding {
         return Err(Error::NoCopy);
@@ -132,8 +140,7 @@ async fn answer(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceR
         return Err(Error::DeposedBy(heir.cluster_id));
     }
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
-    let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
-    let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);
+    let is_repeated = standby.is_promoted && spent::is_repeated(local, &standby, promotion);
     // A promotion that is recorded now would not depose this cluster when it opens in a moment.
     if standby.is_promoted && matches!(mark.phase(), MovePhase::Cutting | MovePhase::Returning) {
         return Err(Error::Busy);
@@ -143,10 +150,10 @@ async fn answer(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceR
         .iter()
         .find(|it| it.instance == standby.instance);
     // After a reopening, a standby that follows again has forgotten its promotion. Its next one is
-    // no repetition.
+    // no repetition, which a release before 0.12.29 cannot show by an id.
     let follows_again = mark.phase() == MovePhase::Open
         && standby.phase() == MovePhase::Following
-        && mark.standbys.iter().any(is_promotion);
+        && known.is_some_and(|it| it.is_promoted);
     if let Some(known) = known.filter(|_| standby.is_promoted || follows_again) {
         // A standby that has returned on an old volume counts its epochs a second time.
         standby.epoch = standby.epoch.max(known.epoch + 1);
@@ -159,6 +166,10 @@ async fn answer(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceR
         local
             .commit(MoveStep::Announce(Announcement { instance, standby }))
             .await?;
+    }
+    // Not before the step: a leader that dies in between would leave this cluster open for good.
+    if let Some(id) = promotion.filter(|_| standby.is_promoted) {
+        spent::note_heard(local, &standby, id).await?;
     }
     local.moving.hear_standby();
     let mark = local.mark();

@@ -31,6 +31,7 @@ mod notes;
 mod question;
 mod rival;
 mod session;
+mod spent;
 mod writer;
 
 mod inbound;
@@ -50,7 +51,7 @@ pub use error::{Error, Refusal};
 pub use forward::Forwarder;
 pub use mover::Mover;
 pub use source::{
-    CLIENT_VERSION, Call, Congestion, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies,
-    Source, Wire, WireError,
+    CLIENT_VERSION, Call, Congestion, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque,
+    PROMOTION_KEY, Replies, Source, Wire, WireError,
 };
 pub use writer::is_question;

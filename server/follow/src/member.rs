@@ -58,8 +58,8 @@ pub(crate) struct Local {
     pub(crate) replayed: parking_lot::Mutex<Option<oneshot::Sender<ReadTransaction>>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
     pub(crate) intake: tokio::sync::Mutex<()>,
-    /// On the leader: the Raft term and the writer in a Quoin source's last message.
-    pub(crate) source_lead: watch::Sender<(u64, Option<u64>)>,
+    /// On the leader: the Raft term in a Quoin source's last message.
+    pub(crate) source_term: watch::Sender<u64>,
     /// Written by `vigil`.
     pub(crate) users: watch::Sender<Freshness>,
     /// The end of the rollback window in the mark, and on this member's monotonic clock.
@@ -145,7 +145,7 @@ impl Local {
             rival: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
-            source_lead: watch::Sender::default(),
+            source_term: watch::Sender::default(),
             next_stream: None.into(),
             audit_due: None.into(),
             lulls: BTreeMap::new().into(),
@@ -422,10 +422,9 @@ impl Local {
             .send_modify(|figures| figures.current_at = Some(at));
     }
 
-    pub(crate) fn note_source_lead(&self, term: u64, writer: Option<u64>) {
-        let lead = (term, writer);
-        let changes = |known: &mut _| std::mem::replace(known, lead) != lead;
-        self.source_lead.send_if_modified(changes);
+    pub(crate) fn note_source_term(&self, term: u64) {
+        let changes = |known: &mut u64| std::mem::replace(known, term) != term;
+        self.source_term.send_if_modified(changes);
     }
 
     pub(crate) fn note_source_revision(&self, revision: i64) {

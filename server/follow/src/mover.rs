@@ -216,13 +216,18 @@ impl Mover {
         }
     }
 
-    /// Passes a standby's announcement to the leader.
+    /// Passes a standby's announcement, and the id of its `promotion`, to the leader.
     ///
     /// # Errors
     /// The standby is not this cluster's, or there is no leader.
-    pub async fn announce(&self, standby: AnnounceRequest) -> Result<AnnounceResponse, Refusal> {
+    pub async fn announce(
+        &self,
+        standby: AnnounceRequest,
+        promotion: Option<u64>,
+    ) -> Result<AnnounceResponse, Refusal> {
         let question = Question {
             standby: Some(standby),
+            promotion,
             ..Question::default()
         };
         let answer = question.ask(&self.local).await?;
@@ -293,7 +298,7 @@ impl Mover {
             *self.local.peer_redial_failure.lock() = Some((text, Instant::now()));
         }
         if let Some(standby) = question.standby {
-            answer.announced = Some(feed::hear(&self.local, standby).await?);
+            answer.announced = Some(feed::hear(&self.local, standby, question.promotion).await?);
         }
         if question.job == 0 && self.local.mark().unsettled() != MovePhase::None {
             // This status advises lifting a fence by hand, which a deposed leader must not do.

@@ -49,6 +49,8 @@ pub(crate) enum Note {
     Promotion = 16,
     /// The cluster whose writes this one gets, or which has deposed it ([`crate::writer`]).
     Writer = 17,
+    /// The promotions that can no longer depose this cluster ([`crate::spent`]), newest first.
+    Spent = 18,
 }
 
 impl Note {
@@ -75,6 +77,7 @@ impl Note {
                 format!("{} ", mark.cuts_count + u64::from(mark.follows()))
             }
             Self::Writer => format!("{} ", mark.epoch),
+            Self::Spent => format!("{} ", mark.instance),
             Self::SourceTimeline | Self::SourceFork => format!("{} ", mark.source.instance),
             Self::ReverseReplication | Self::RollbackBegun => format!("{} ", mark.way_back_until),
         }
@@ -93,12 +96,6 @@ impl Note {
         let stored = local.cluster.published_name(MOVE_NOTE_ID + self as u64)?;
         let rest = stored.strip_prefix(&format!("{}.", local.mark().source.instance))?;
         rest.split_once(' ').map(|(_, text)| text.to_owned())
-    }
-
-    /// The text that was written last, whatever its subject.
-    pub(crate) fn read_last(self, local: &Local) -> Option<String> {
-        let stored = local.cluster.published_name(MOVE_NOTE_ID + self as u64)?;
-        stored.split_once(' ').map(|(_, text)| text.to_owned())
     }
 
     pub(crate) fn number(self, local: &Local) -> Option<i64> {

@@ -44,6 +44,9 @@ pub(crate) struct Question {
     /// etcd has just told that member that it has the lease.
     #[prost(bool, tag = "10")]
     pub(crate) expects_lease: bool,
+    /// The id of the promotion of `standby`. Absent before 0.12.29.
+    #[prost(uint64, optional, tag = "11")]
+    pub(crate) promotion: Option<u64>,
 }
 
 #[derive(Message)]

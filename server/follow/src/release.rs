@@ -143,19 +143,14 @@ async fn release(session: &Session) -> Result<()> {
 
 /// Returns whether the source has taken the announcement.
 async fn announce(session: &Session, source: &Connection) -> Result<bool> {
-    let answer = writer::ask(session, source).await?;
-    // The source has taken the writes back since this promotion, which must not depose it.
-    if answer.is_successor {
-        warn_successor(session, source).await;
-        return Ok(false);
-    }
+    let writer::Answer { writer, instance } = writer::ask(session, source).await;
     // A cluster that was rebuilt behind this one's standbys would take the call for a rival's.
-    if answer.writer == Writer::ThisCluster && answer.instance != session.mark().source.instance {
+    if writer == Writer::ThisCluster && instance != session.mark().source.instance {
         return Ok(false);
     }
     // A source that follows must record this too, or the promotion would depose it once it opens.
     session.announce(source).await?;
-    if answer.writer == Writer::Another {
+    if writer == Writer::Another {
         let _: AnnounceResponse = source.call(path::ANNOUNCE, &as_rival(session)).await?;
     }
     Ok(true)
@@ -232,9 +227,7 @@ async fn check_source(local: &Local, source: &Connection) -> Result<Place> {
     rival::relay(local, Some(&status));
     let writer = match status.phase() {
         // A source that was just deposed notes its heir's promotion at this question.
-        MovePhase::Following | MovePhase::Deposed => {
-            writer::ask(local, source).await.unwrap_or_default().writer
-        }
+        MovePhase::Following | MovePhase::Deposed => writer::ask(local, source).await.writer,
         _ => Writer::Unknown,
     };
     Ok(match (status.phase(), writer) {

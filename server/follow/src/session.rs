@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Result};
 use crate::member::Local;
-use crate::source::{Connection, path};
+use crate::{source::Connection, writer};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
@@ -89,7 +89,9 @@ impl Session {
 
     /// Reports the committed phase to a Quoin source.
     pub(crate) async fn announce(&self, source: &Connection) -> Result<AnnounceResponse> {
-        source.call(path::ANNOUNCE, &self.announcement()).await
+        source
+            .announce(&self.announcement(), writer::promotion(self))
+            .await
     }
 
     pub(crate) fn announcement(&self) -> AnnounceRequest {

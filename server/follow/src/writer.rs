@@ -4,21 +4,17 @@
 //! now. So each promotion has a random id. The feed passes it down a chain of standbys, and the
 //! promoted cluster asks the one in its `--follow` for it.
 //!
-//! A cluster that has opened names the promotion that it followed last. That promotion is older than
-//! its own writes, and must not depose it.
-//!
 //! The question is an announcement without a phase, because a new field would break the literals of
 //! that message. Earlier releases refuse it. Bytes: docs/formats/move.md.
 
 use std::time::Duration;
 
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase};
-use quoin_proto::reason::Reason;
 
 use crate::error::Result;
 use crate::member::Local;
 use crate::source::{Connection, Spool, path};
-use crate::{notes::Note, rival};
+use crate::{notes::Note, rival, spent};
 
 /// A few of the probes with which a standby measures its lag.
 pub(crate) const CURRENT_MILLIS_MAX: u64 = 5000;
@@ -26,23 +22,20 @@ pub(crate) const CURRENT_MILLIS_MAX: u64 = 5000;
 const BUMP_MIN: i64 = 10_000_000;
 
 /// Whose writes another cluster has, or who has deposed it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
     ThisCluster,
     Another,
     /// Also the answer of a cluster that takes writes itself.
-    #[default]
     Unknown,
 }
 
 /// What [`ask`] has learned.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Answer {
     pub(crate) writer: Writer,
     /// Of the cluster that has answered; else 0.
     pub(crate) instance: u64,
-    /// It has followed this cluster's promotion, and has opened since.
-    pub(crate) is_successor: bool,
 }
 
 /// The id of the promotion by which this cluster has opened.
@@ -70,7 +63,7 @@ pub(crate) fn of(local: &Local) -> Option<u64> {
 }
 
 /// A recovered copy keeps the id of the promotion, but has another cluster id.
-fn name(id: u64, cluster_id: u64) -> u64 {
+pub(crate) fn name(id: u64, cluster_id: u64) -> u64 {
     id ^ cluster_id
 }
 
@@ -81,12 +74,18 @@ pub(crate) async fn note(local: &Local, spool: &Spool) -> Result<()> {
         return Ok(());
     }
     let id = spool.writer.map(|it| it.to_string()).unwrap_or_default();
+    if let Some(writer) = spool.writer {
+        spent::note_followed(local, writer).await?;
+    }
     Note::Writer.write(local, &id).await
 }
 
-pub(crate) async fn ask(local: &Local, other: &Connection) -> Result<Answer> {
+pub(crate) async fn ask(local: &Local, other: &Connection) -> Answer {
     let Some(own) = promotion(local) else {
-        return Ok(Answer::default());
+        return Answer {
+            writer: Writer::Unknown,
+            instance: 0,
+        };
     };
     let question = AnnounceRequest {
         instance: local.mark().instance,
@@ -94,13 +93,8 @@ pub(crate) async fn ask(local: &Local, other: &Connection) -> Result<Answer> {
         source_instance: own,
         ..AnnounceRequest::default()
     };
-    let answer: AnnounceResponse = match other.call(path::ANNOUNCE, &question).await {
-        // An earlier release takes the question for the announcement of another cluster's standby.
-        Err(error) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => {
-            return Ok(Answer::default());
-        }
-        answer => answer?,
-    };
+    let answer: Result<AnnounceResponse> = other.call(path::ANNOUNCE, &question).await;
+    let answer = answer.unwrap_or_default();
     // A forced copy keeps the promotion's id, but the original's standbys lack its bump.
     let lacks_bump = answer.phase() == MovePhase::Following
         && local.revision().saturating_sub(answer.revision) > BUMP_MIN;
@@ -109,11 +103,10 @@ pub(crate) async fn ask(local: &Local, other: &Connection) -> Result<Answer> {
         id if id == name(own, local.cluster_id) && !lacks_bump => Writer::ThisCluster,
         _ => Writer::Another,
     };
-    Ok(Answer {
+    Answer {
         writer,
         instance: answer.instance,
-        is_successor: answer.index == own,
-    })
+    }
 }
 
 /// Whether `request` changes nothing. A promoted cluster repeats it every few seconds.
@@ -141,16 +134,8 @@ pub(crate) async fn answer(local: &Local, question: &AnnounceRequest) -> Result<
         fenced_by: writer.unwrap_or(0),
         phase: mark.phase,
         revision: local.revision(),
-        index: last_followed(local).unwrap_or(0),
+        index: 0,
     })
-}
-
-/// The id of the source's promotion, or else its instance, before this cluster opened.
-fn last_followed(local: &Local) -> Option<u64> {
-    let mark = local.mark();
-    let has_opened = matches!(mark.phase(), MovePhase::Open | MovePhase::Fenced);
-    let noted = Note::Writer.read_last(local).filter(|_| has_opened)?;
-    Some(name(noted.parse().ok()?, mark.source.cluster_id))
 }
 
 fn read(local: &Local, note: Note) -> Option<u64> {

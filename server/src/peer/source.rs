@@ -168,6 +168,9 @@ impl Wire for Connection {
         if let Some(token) = call.token.and_then(|token| token.parse().ok()) {
             metadata.insert("token", token);
         }
+        if let Some(id) = call.promotion {
+            metadata.insert(quoin_follow::PROMOTION_KEY, id.into());
+        }
         let counted = Counted(self.0.clone(), call.congestion);
         let mut grpc =
             tonic::client::Grpc::new(counted).max_decoding_message_size(MESSAGE_BYTES_MAX);

@@ -83,9 +83,26 @@ impl Loopback {
         Q: Message,
         R: Message + Default + 'static,
     {
+        self.stream_with(path, http::HeaderMap::new(), requests)
+            .await
+    }
+
+    /// [`Self::stream`] with `metadata` for the handler.
+    #[doc(hidden)]
+    pub async fn stream_with<Q, R>(
+        &self,
+        path: &'static str,
+        metadata: http::HeaderMap,
+        requests: impl Stream<Item = Q> + Send + 'static,
+    ) -> Result<Streaming<R>, Status>
+    where
+        Q: Message,
+        R: Message + Default + 'static,
+    {
         let frames = requests.map(|request| Ok::<_, Status>(Frame::data(unary::framed(&request))));
         let mut request = Request::new(Body::new(StreamBody::new(frames)));
         *request.uri_mut() = http::Uri::from_static(path);
+        *request.headers_mut() = metadata;
         let answer = self.router.answer_internal(request, self.call.clone());
         let (head, body) = answer.await?.into_parts();
         if let Some(refusal) = Status::from_header_map(&head.headers) {

@@ -1,12 +1,10 @@
 //! After a cluster has returned on an earlier volume, the latest promotion still wins.
 
-use std::fs;
-
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{moving, wait};
+use quoin_tests::moving;
 
-use super::split_brain::{copy_volume, return_on_copy, standby_of, switched};
+use super::split_brain::{copy_volume, return_on_copy, standby_of, switched, twin_of};
 use super::support::{assert_same, ctl, eventually, follow, force, problem, restart};
 use crate::support::{get, put};
 
@@ -50,11 +48,13 @@ async fn a_promotion_does_not_depose_a_cluster_that_has_followed_it_and_was_prom
 }
 
 #[tokio::test]
-async fn a_promoted_volume_that_returns_after_a_switchover_deposes_nobody() {
+async fn a_promoted_volume_that_returns_after_switchovers_deposes_nobody() {
     let (mut first, second) = followed_by_its_old_source().await;
     copy_volume(&mut first).await;
-    ctl(&second, "move status --wait").unwrap();
-    force(&second, Verb::Cut).await;
+    for standby in [&second, &first, &second] {
+        ctl(standby, "move status --wait").unwrap();
+        force(standby, Verb::Cut).await;
+    }
     put(&second, 0, "k", "latest").await;
     assert_same(&second, &first).await;
     return_on_copy(&mut first);
@@ -66,8 +66,6 @@ async fn a_promoted_volume_that_returns_after_a_switchover_deposes_nobody() {
 async fn a_standby_that_has_forgotten_a_promotion_in_a_chain_deposes_the_next_primary() {
     let mut first = Cluster::start(Options::new(1)).await.unwrap();
     let mut second = standby_of(&first).await;
-    let log = second.member(0).unwrap().data.with_extension("audit");
-    restart(&mut second, &[&format!("--audit-log={}", log.display())]).await;
     let mut third = standby_of(&second).await;
     restart(&mut first, &[&follow(&second)]).await;
     ctl(&second, "move status --wait").unwrap();
@@ -79,21 +77,44 @@ async fn a_standby_that_has_forgotten_a_promotion_in_a_chain_deposes_the_next_pr
     return_on_copy(&mut third);
     let is_well = moving::wait_status(&second, "the rival's end", |it| it.problem.is_empty());
     is_well.await.unwrap();
-    let status = moving::wait_status(&third, "the standby", |it| it.problem.is_empty());
-    let own = format!("{:x}", status.await.unwrap().header.unwrap().cluster_id);
-    // So the standby's next announcement comes after the cut, and not from a new connection.
-    third.process(0).unwrap().pause().unwrap();
+    // The standby does not see its source open.
+    third.kill_all().unwrap();
     force(&second, Verb::Cut).await;
-    let count = || fs::read_to_string(&log).unwrap().matches(&own).count();
-    let before = count();
-    third.process(0).unwrap().resume().unwrap();
-    wait::until_true("an announcement", wait::DEADLINE, || count() > before)
+    second.kill_all().unwrap();
+    third.start_all().unwrap();
+    moving::wait_phase(&third, MovePhase::Following)
         .await
         .unwrap();
-    second.kill_all().unwrap();
     force(&third, Verb::Promote).await;
     second.start_all().unwrap();
     moving::wait_phase(&second, MovePhase::Deposed)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_promoted_clone_deposes_a_primary_only_once_although_its_original_follows_on() {
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = standby_of(&first).await;
+    let options = moving::following(Options::new(1), &first.urls());
+    let mut clone = twin_of(&mut second, options).await;
+    first.kill_all().unwrap();
+    clone.start_all().unwrap();
+    moving::wait_phase(&clone, MovePhase::Following)
+        .await
+        .unwrap();
+    force(&clone, Verb::Promote).await;
+    first.start_all().unwrap();
+    eventually(&clone, "move finish --yes", "the failover is complete").await;
+    moving::wait_phase(&first, MovePhase::Deposed)
+        .await
+        .unwrap();
+    clone.kill_all().unwrap();
+    force(&first, Verb::Abort).await;
+    put(&first, 0, "k", "reopened").await;
+    assert_same(&first, &second).await;
+    restart(&mut first, &[]).await;
+    clone.start_all().unwrap();
+    problem(&first, RIVAL).await;
+    put(&first, 0, "k", "still open").await;
 }

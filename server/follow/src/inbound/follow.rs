@@ -132,7 +132,7 @@ async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()>
             false => {
                 ancestry::note_fork(session, source).await?;
                 let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
-                session.note_source_lead(status.header.unwrap_or_default().raft_term, None);
+                session.note_source_term(status.header.unwrap_or_default().raft_term);
                 status.revision
             }
         };
@@ -145,18 +145,17 @@ async fn wait_while_halted(session: &Session, source: &Connection) -> Result<()>
 }
 
 /// Shows the source's leader that this standby lives: another member may serve the stream. A new
-/// leader hears it at once, because it does not know whether the archive needs a record. So
-/// does a source that has opened, which may know of a promotion that this standby has forgotten.
+/// leader hears it at once, because it does not know whether the archive needs a record.
 async fn repeat_announcement(session: &Session, source: &Connection) -> Infallible {
-    let (mut leads, mut announced) = (session.source_lead.subscribe(), (0, None));
+    let (mut terms, mut announced_term) = (session.source_term.subscribe(), 0);
     loop {
-        let changed = async { drop(leads.wait_for(|lead| *lead != announced).await) };
-        let _ = timeout(ANNOUNCEMENT_PAUSE, changed).await;
-        let lead = *leads.borrow();
+        let elected = async { drop(terms.wait_for(|term| *term != announced_term).await) };
+        let _ = timeout(ANNOUNCEMENT_PAUSE, elected).await;
+        let term = *terms.borrow();
         // An announcement during a cut raises the fence, which is the cut's own step. The session's
         // other calls report a source that fails.
         if session.phase() == MovePhase::Following && session.announce(source).await.is_ok() {
-            announced = lead;
+            announced_term = term;
         }
         sleep(TICK).await;
     }
@@ -301,7 +300,7 @@ impl Following {
                 Err(_) => {}
             }
             self.index.send_replace(spool.index);
-            session.note_source_lead(spool.term, spool.writer);
+            session.note_source_term(spool.term);
         }
     }
 

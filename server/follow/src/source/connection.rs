@@ -11,6 +11,7 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use prost::Message;
 use quoin_base::config::FollowLogin;
 use quoin_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse};
 use quoin_state::moving::SourceId;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -161,6 +162,22 @@ impl Connection {
         )?)
     }
 
+    /// Calls `Move.Announce` in the name of a `promotion`.
+    pub(crate) async fn announce(
+        &self,
+        request: &AnnounceRequest,
+        promotion: Option<u64>,
+    ) -> Result<AnnounceResponse> {
+        let call = self.open(
+            path::ANNOUNCE,
+            request.encode_to_vec().into(),
+            promotion,
+            None,
+        );
+        let reply = self.only_reply(CALL_TIMEOUT, call).boxed().await?;
+        Ok(AnnounceResponse::decode(reply)?)
+    }
+
     /// Boxed, so that the callers' futures stay small.
     pub(crate) fn call_encoded(
         &self,
@@ -168,7 +185,7 @@ impl Connection {
         message: Bytes,
         limit: Duration,
     ) -> BoxFuture<'_, Result<Bytes>> {
-        self.only_reply(limit, self.open(path, message, None))
+        self.only_reply(limit, self.open(path, message, None, None))
             .boxed()
     }
 
@@ -193,7 +210,12 @@ impl Connection {
         request: &impl Message,
         limit: Duration,
     ) -> Result<Replies> {
-        let opened = self.open(path, request.encode_to_vec().into(), Some(&self.congestion));
+        let opened = self.open(
+            path,
+            request.encode_to_vec().into(),
+            None,
+            Some(&self.congestion),
+        );
         let (first, rest) = self.timed(limit, opened.boxed()).await?;
         Ok(stream::iter([Ok(first)]).chain(rest).boxed())
     }
@@ -252,6 +274,7 @@ impl Connection {
         &self,
         path: &'static str,
         message: Bytes,
+        promotion: Option<u64>,
         congestion: Option<&Congestion>,
     ) -> Result<(Bytes, Replies)> {
         let send = |token| {
@@ -260,6 +283,7 @@ impl Connection {
                 message: ready(Some(message.clone())).boxed(),
                 deadline: None,
                 token,
+                promotion,
                 congestion: congestion.cloned(),
             })
         };
@@ -351,6 +375,7 @@ impl Connection {
             message: ready(Some(request.encode_to_vec().into())).boxed(),
             deadline: None,
             token: None,
+            promotion: None,
             congestion: None,
         };
         match self.send(call).await {

@@ -26,6 +26,6 @@ pub(crate) use link::{Link, Prefer};
 pub(crate) use prepared::Prepared;
 pub(crate) use spool::Spool;
 pub use wire::{
-    CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire,
-    WireError,
+    CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, PROMOTION_KEY,
+    Replies, Wire, WireError,
 };

@@ -60,6 +60,7 @@ impl Connection {
             }),
             deadline: Some(deadline),
             token: self.token().await,
+            promotion: None,
             congestion: None,
         };
         let (began, mut replies) = (Instant::now(), self.send(call).boxed());

@@ -62,6 +62,10 @@ pub trait Wire: Debug + Send + Sync {
 /// The encoded replies of a call.
 pub type Replies = BoxStream<'static, Result<Bytes, Status>>;
 
+/// The metadata key with the id of a promotion, in decimal. A new field would break the literals of
+/// `AnnounceRequest`.
+pub const PROMOTION_KEY: &str = "quoin-promotion";
+
 /// A call with one request message. A watch goes on after its request stream has ended.
 #[expect(missing_debug_implementations, reason = "secrets reach no log")]
 pub struct Call {
@@ -74,6 +78,8 @@ pub struct Call {
     pub deadline: Option<Duration>,
     /// The auth token.
     pub token: Option<Arc<str>>,
+    /// Of an announcement: the value for the metadata key [`PROMOTION_KEY`].
+    pub promotion: Option<u64>,
     /// Of a stream: takes the count of its replies' bytes, if the transport has a bandwidth.
     pub congestion: Option<Congestion>,
 }

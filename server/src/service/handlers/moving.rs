@@ -68,9 +68,13 @@ impl Move for MoveService {
     }
 
     async fn announce(&self, request: Request<AnnounceRequest>) -> Answer<AnnounceResponse> {
+        let promotion = request.metadata().get(quoin_follow::PROMOTION_KEY);
+        let promotion = promotion.map(|it| it.to_str().ok().and_then(|it| it.parse().ok()));
+        let invalid = || status::invalid("the id of the promotion is no decimal number");
+        let promotion = promotion.map(|it| it.ok_or_else(invalid)).transpose()?;
         self.0
             .mover
-            .announce(request.into_inner())
+            .announce(request.into_inner(), promotion)
             .await
             .map(Response::new)
             .map_err(status::moving)

@@ -18,7 +18,7 @@ use quoin_proto::{etcdserverpb::SnapshotResponse, quoinapipb::MovePhase};
 use quoin_server::bootstrap::SimulatedMember as Running;
 use quoin_store::etcd_file::Export;
 use tokio::{runtime::Handle, sync::mpsc, time::sleep};
-use tonic::Status;
+use tonic::{Status, metadata::MetadataMap};
 
 use super::hosts::Hosts;
 use super::random::Random;
@@ -190,8 +190,10 @@ impl Wire for Connection {
             let expiry = call.deadline.map_or(u64::MAX, to_expiry);
             let message = call.message.await.ok_or(WireError::Closed)?;
             let (sender, replies) = mpsc::channel(WINDOW);
-            self.runtime
-                .spawn(self.clone().serve(call.path, message, expiry, sender));
+            let served = self
+                .clone()
+                .serve(call.path, message, call.promotion, expiry, sender);
+            self.runtime.spawn(served);
             let replies = stream::try_unfold(replies, |mut replies| async move {
                 let reply = replies.recv().await.ok_or_else(reset)?;
                 Ok(reply.transpose()?.map(|reply| (reply, replies)))
@@ -208,6 +210,7 @@ impl Connection {
         self,
         path: &'static str,
         message: Bytes,
+        promotion: Option<u64>,
         expiry: u64,
         sender: mpsc::Sender<Reply>,
     ) -> Option<()> {
@@ -226,7 +229,7 @@ impl Connection {
         let is_ttl = path.ends_with("/LeaseTimeToLive");
         let replies = match record.now() > expiry {
             true => Err(Status::deadline_exceeded("context deadline exceeded")),
-            false => self.answer(path, message).await,
+            false => self.answer(path, message, promotion).await,
         };
         if is_ttl {
             self.link.delay_ttl().await;
@@ -260,7 +263,12 @@ impl Connection {
         arrived
     }
 
-    async fn answer(&self, path: &'static str, message: Bytes) -> Result<Replies, Status> {
+    async fn answer(
+        &self,
+        path: &'static str,
+        message: Bytes,
+        promotion: Option<u64>,
+    ) -> Result<Replies, Status> {
         let member = self.member.upgrade().ok_or_else(reset)?;
         if self.link.is_to_etcd && path.starts_with("/quoinapipb.") {
             return Err(Status::unimplemented("unknown service"));
@@ -274,7 +282,12 @@ impl Connection {
             }
         }
         let (client, request) = (member.client(Some("root")), Opaque(message));
-        let replies = client.stream(path, stream::iter([request])).await?;
+        let mut metadata = MetadataMap::new();
+        if let Some(id) = promotion {
+            metadata.insert(quoin_follow::PROMOTION_KEY, id.into());
+        }
+        let replies = client.stream_with(path, metadata.into_headers(), stream::iter([request]));
+        let replies = replies.await?;
         Ok(replies.map_ok(|Opaque(reply)| reply).boxed())
     }
 }
