@@ -21,7 +21,8 @@
 //! without `standby.json`. `v12-unequal` follows an etcd that has returned on an old volume, and
 //! has failed `move rehearse`. `v12-left` was promoted away from `v12-left-etcd`, which has got a
 //! role since. `v12-forced` is a standby at revision 2 that was forced. `v12-unseeded` has never
-//! reached its source. `v12-heir` was promoted, and has deposed `v12-deposed`.
+//! reached its source. `v12-heir` was promoted, and has deposed `v12-deposed`. `v12-reopened` was
+//! deposed, and then reopened.
 
 use quoin_offline::archive::History;
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
@@ -253,6 +254,26 @@ async fn a_recorded_heir_and_its_deposed_source_know_the_id_of_the_promotion() {
     wait::until("the failover", wait::DEADLINE, finish)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_recorded_primary_is_deposed_only_by_another_promotion_than_the_one_that_it_knows() {
+    const SPENT: u64 = 11_203_897_692_402_192_585;
+    let cluster = start(Options::new(1), Some("v12-reopened"));
+    moving::wait_phase(&cluster, MovePhase::Open).await.unwrap();
+    let mut client = MoveClient::new(cluster.channel(0).unwrap());
+    for (id, phase) in [(SPENT, MovePhase::Open), (SPENT + 1, MovePhase::Deposed)] {
+        let mut request = tonic::Request::new(AnnounceRequest {
+            instance: 15_682_549_744_598_900_016,
+            source_instance: 8_401_311_173_440_934_055,
+            phase: MovePhase::Open.into(),
+            is_promoted: true,
+            ..AnnounceRequest::default()
+        });
+        request.metadata_mut().insert("quoin-promotion", id.into());
+        let answer = client.announce(request).await.unwrap().into_inner();
+        assert_eq!(answer.phase(), phase);
+    }
 }
 
 #[tokio::test]
