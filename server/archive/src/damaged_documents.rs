@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 use crate::object::parse_epoch;
-use crate::{Error, Storage, Timeline, document, owner, restore_point, site_document};
+use crate::{Error, Storage, Timeline, document, owner, restore_point, site_document, waivers};
 
 /// The documents of a timeline whose content is read. `timeline.json` is checked as the head.
-const STEMS: [&str; 7] = [
+const STEMS: [&str; 8] = [
     "parent",
     "source",
     "presumed",
@@ -17,6 +17,7 @@ const STEMS: [&str; 7] = [
     "followed",
     "superseded",
     "outlived",
+    waivers::STEM,
 ];
 
 /// The names of the damaged documents at the top of `storage` and in `timelines`, sorted.

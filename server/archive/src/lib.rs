@@ -21,6 +21,7 @@ mod restore_point;
 pub mod segment;
 pub mod storage;
 mod timeline;
+mod waivers;
 mod writer;
 
 pub use damaged_documents::damaged_documents;
@@ -33,6 +34,7 @@ pub use relations::{Followed, Outlived, Source, last_of_site, site_document};
 pub use restore_point::{Listing, RestorePoint};
 pub use storage::Storage;
 pub use timeline::Timeline;
+pub use waivers::Waivers;
 pub use writer::{SEGMENT_BYTES, Stamp, Writer};
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::is_id;
-use crate::{Error, Head, Listing, RestorePoint, Source, Storage, Timeline, document};
+use crate::{Error, Head, Listing, RestorePoint, Storage, Timeline, Waivers, document};
 
 pub(crate) const NAME: &str = "owner.json";
 /// A field of the owner would be simpler, but 0.8.0 takes an unknown field for damage.
@@ -21,6 +21,8 @@ pub(crate) const CLAIMANT_NAME: &str = "claimant.json";
 
 /// Older timelines count as copies, and need `--timeline`.
 const LINE_MAX: usize = 1000;
+/// The last former owners in which the owner looks for late objects.
+const FORMERS_MAX: usize = 4;
 
 /// The content of `owner.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,11 +164,21 @@ impl Owner {
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
-        if let Some(source) = self.last_source(timeline) {
+        // The source may be in cold storage.
+        if let Ok(Some(source)) = timeline.source() {
             // This outlasts a loss of `owner.json`, after which every owner is a presumed one.
             let (time, ends) = (timeline.began(), timeline.outlived()?);
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));
             RestorePoint { parent, listing }.write(timeline.storage())?;
+        }
+        let line = self.recent_line(timeline);
+        let known = line.iter().take(2).find_map(|it| Waivers::of(it).ok()?);
+        let mut waivers = known.unwrap_or_default();
+        for (child, former) in line.iter().zip(&line[1..]) {
+            waivers.accept(child, former);
+        }
+        if line.len() > 1 {
+            waivers.write(&line)?;
         }
         let decided = Self {
             line: self.line,
@@ -177,11 +189,11 @@ impl Owner {
         decided.write(timeline.storage())
     }
 
-    /// The source of `timeline`, which ends the line, or of the owner from which it was forced.
-    fn last_source(&self, timeline: &Timeline) -> Option<Source> {
-        // A source may be in cold storage.
-        let source = |id: &String| timeline.sibling(id).source().ok().flatten();
-        self.line.iter().rev().find_map(source)
+    /// The present owner `own`, and then the last former ones, newest first.
+    pub fn recent_line(&self, own: &Timeline) -> Vec<Timeline> {
+        assert_eq!(self.timeline(), Some(own.id()));
+        let ids = self.line.iter().rev().take(1 + FORMERS_MAX);
+        ids.map(|id| own.sibling(id)).collect()
     }
 
     /// Makes the heir the owner, if it has begun its timeline.

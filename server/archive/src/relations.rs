@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use quoin_base::wall_time::SKEW_MAX;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{EpochId, Lineage};
 use serde::{Deserialize, Serialize};
@@ -274,21 +273,12 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn has_ended_before(&self, later: &Self) -> Result<bool, Error> {
-        Ok(self.began() < later.began() && self.last_time(Position::default())? < later.began())
+        Ok(self.began() < later.began() && self.last_time()? < later.began())
     }
 
-    /// Whether the objects after `known` are older than `time`, or prove a wrong clock at `now`.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn may_have_ended_by(&self, known: Position, time: i64, now: i64) -> Result<bool, Error> {
-        let last = self.last_time(known)?;
-        Ok(last < time || last > now.saturating_add(SKEW_MAX))
-    }
-
-    fn last_time(&self, after: Position) -> Result<i64, Error> {
-        let objects = [self.bases()?, self.segments(after, Position::MAX)?].concat();
-        let times = objects.iter().filter(|it| it.to > after).map(|it| it.time);
+    fn last_time(&self) -> Result<i64, Error> {
+        let segments = self.segments(Position::default(), Position::MAX)?;
+        let times = self.bases()?.into_iter().chain(segments).map(|it| it.time);
         Ok(times.max().unwrap_or(self.began()))
     }
 

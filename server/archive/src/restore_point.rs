@@ -15,14 +15,14 @@ pub(crate) const NAME: &str = "restored.json";
 pub struct RestorePoint {
     /// The state that was restored.
     pub parent: Parent,
-    /// `None` for an unattended restore, which gives up nothing.
+    /// `None` for an unattended restore before 0.12.29, which gives up nothing.
     pub listing: Option<Listing>,
 }
 
 /// The timelines among which an operator has chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// In milliseconds since 1970. Later objects are of a cluster that the operator has let run.
+    /// In milliseconds since 1970.
     pub time: i64,
     /// The end of each timeline.
     pub ends: Outlived,
@@ -45,22 +45,6 @@ impl RestorePoint {
         Ok(document::read(storage, NAME)?.filter(|it: &Self| it.parent == *parent))
     }
 
-    /// Whether no operator has restored `timeline`, or has listed the archive since it began.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn is_unattended(timeline: &Timeline) -> Result<bool, Error> {
-        let Some(Self {
-            parent,
-            listing: Some(listing),
-        }) = document::read(timeline.storage(), NAME)?
-        else {
-            return Ok(true);
-        };
-        let is_listed = listing.ends.contains_key(timeline.id());
-        Ok(!is_listed && timeline.source()?.is_none_or(|it| it.parent != parent))
-    }
-
     /// Replaces the object.
     ///
     /// # Errors
@@ -69,40 +53,10 @@ impl RestorePoint {
         document::write(storage, NAME, self)
     }
 
-    /// Removes the listing of an operator who has discarded an earlier restore of `parent`.
-    ///
-    /// The leader of an unattended restore's cluster does this, and not that restore: its write
-    /// could stall, and replace the listing of an operator to whom it then gives way.
-    ///
-    /// # Errors
-    /// The write failed.
-    pub fn drop_listing(storage: &dyn Storage, parent: &Parent) -> Result<(), Error> {
-        // An old record may be in cold storage, which must not keep the cluster from its uploads.
-        match Self::read(storage, parent) {
-            Ok(Some(Self {
-                parent,
-                listing: Some(_),
-            })) => Self {
-                parent,
-                listing: None,
-            }
-            .write(storage),
-            _ => Ok(()),
-        }
-    }
-
     /// How far an operator has seen `other`, if later objects would be news to that operator.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn seen_end(&self, other: &Timeline, now: i64) -> Result<Option<Position>, Error> {
-        let Some(listing) = &self.listing else {
-            return Ok(None);
-        };
-        let end = listing.ends.get(other.id()).copied().unwrap_or_default();
-        let is_news =
-            !self.gives_up_end_of(other) && other.may_have_ended_by(end, listing.time, now)?;
-        Ok(is_news.then_some(end))
+    pub fn seen_end(&self, other: &Timeline) -> Option<Position> {
+        let end = self.listing.as_ref()?.ends.get(other.id());
+        (!self.gives_up_end_of(other)).then(|| end.copied().unwrap_or_default())
     }
 
     /// Whether an operator chose a point in the past of `other`, and so wants nothing after it.
@@ -142,16 +96,15 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_gives_up_only_the_restored_past_and_what_is_written_later() {
+    fn an_operator_gives_up_only_the_end_of_the_timeline_whose_past_is_restored() {
         for (revision, id, end) in [
             (7, PARENT, Some(7)),
             (6, PARENT, None),
             (6, &Timeline::new_id(TIME - 1), Some(0)),
-            (7, &Timeline::new_id(TIME + 1), None),
-            (7, &Timeline::new_id(TIME + 600_000), Some(0)),
+            (7, &Timeline::new_id(TIME + 1), Some(0)),
         ] {
             let other = Timeline::new(Arc::new(Memory::default()), id);
-            let seen = point(revision).seen_end(&other, TIME + 2).unwrap();
+            let seen = point(revision).seen_end(&other);
             assert_eq!(seen, end.map(Position::of_revision), "{revision} {id}");
         }
     }

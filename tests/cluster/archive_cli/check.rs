@@ -471,6 +471,7 @@ async fn a_second_restore_of_one_point_gives_up_what_the_first_did_not_see() {
         site.run(&format!("snapshot restore archive {member} {flags}"), 0);
         restored
     };
+    site.write(&["put who mistake"]).await;
     let mut first = prepare(&site);
     site.write(&["put who later"]).await;
     site.cluster.kill_all().unwrap();
@@ -480,7 +481,7 @@ async fn a_second_restore_of_one_point_gives_up_what_the_first_did_not_see() {
     prepare(&site);
     let record = fs::read(site.path("archive/restored.json")).unwrap();
     let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
-    assert_eq!(record["content"]["listing"]["ends"][&owner]["revision"], 3);
+    assert_eq!(record["content"]["listing"]["ends"][&owner]["revision"], 4);
 }
 
 #[tokio::test]

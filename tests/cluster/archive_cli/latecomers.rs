@@ -61,7 +61,7 @@ impl Site {
 #[tokio::test]
 async fn a_clock_that_was_behind_at_a_restore_hides_no_late_segments() {
     use Event::{ForcedStart, Loss, OperatorRestore};
-    for events in [&[OperatorRestore][..], &[Loss, Loss], &[Loss, ForcedStart]] {
+    for events in [&[OperatorRestore; 2][..], &[Loss, ForcedStart]] {
         let mut site = Site::start(Options::new(1).interposed().flags([MANAGED])).await;
         site.write(&["put who early"]).await;
         site.wait_line(1).await;
@@ -86,17 +86,18 @@ async fn a_clock_that_was_behind_at_a_restore_hides_no_late_segments() {
 
 #[tokio::test]
 async fn a_late_record_of_a_standby_contests_later_owners_until_an_operator_decides() {
-    for second in [Event::Loss, Event::ForcedStart] {
+    use Event::{ForcedStart, Loss, OperatorRestore};
+    for (first, second) in [(ForcedStart, Loss), (Loss, OperatorRestore)] {
         let mut site = production().await;
         let folder = site.first_folder();
-        site.suffer(Event::Loss, 2).await;
+        site.suffer(first, 2).await;
         site.suffer(second, 3).await;
         let own = site.wait_line(3).await.remove(2);
         fs::write(folder.join("standby.json"), "true").unwrap();
         wait_gauge(&site.cluster, "owner", |it| it == 0).await;
         site.run(&format!("archive take-over archive --timeline={own}"), 0);
         site.wait_line(3).await;
-        site.suffer(Event::Loss, 4).await;
+        site.suffer(Loss, 4).await;
     }
 }
 
@@ -106,6 +107,25 @@ async fn a_standby_that_an_operator_has_overruled_is_not_late_after_further_loss
     site.cluster.kill_all().unwrap();
     fs::write(site.first_folder().join("standby.json"), "true").unwrap();
     site.suffer(Event::OperatorRestore, 2).await;
+    fs::remove_file(site.path("archive/restored.json")).unwrap();
     site.suffer(Event::Loss, 3).await;
     site.suffer(Event::Loss, 4).await;
+}
+
+#[tokio::test]
+async fn a_replaced_cluster_that_writes_on_contests_a_restore_of_its_latest_state() {
+    let site = production().await;
+    let mut heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+    site.write(&["put who straggler"]).await;
+    let own = site.wait_roles(&["rival", "rival"]).await.remove(1);
+    wait_gauge(&heir, "owner", |it| it == 0).await;
+    site.run(&format!("archive take-over archive --timeline={own}"), 0);
+    wait_gauge(&heir, "owner", |it| it == 1).await;
 }

@@ -324,16 +324,8 @@ async fn the_listing_of_a_discarded_restore_excuses_no_unattended_one() {
     site.cluster.kill_all().unwrap();
     drop(claim(&site));
     site.run(&format!("archive take-over archive --timeline={owner}"), 0);
-    let record = site.path("archive/restored.json");
-    let has_listing = || {
-        !fs::read_to_string(&record)
-            .unwrap()
-            .contains(r#""listing":null"#)
-    };
-    assert!(has_listing());
     site.lose_disk();
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
-    assert!(!has_listing());
     fs::write(site.path(&format!("archive/{owner}/standby.json")), "true").unwrap();
     site.wait_roles(&["rival", "rival"]).await;
 }

@@ -5,12 +5,9 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Error, Owner, Parent, RestorePoint, Storage, Timeline};
+use quoin_archive::{Error, Owner, RestorePoint, Storage, Timeline, Waivers};
 use quoin_offline::archive::Catalog;
 use quoin_store::mvcc::change_set::Position;
-
-/// The last former owners that each look lists.
-const FORMERS_MAX: usize = 4;
 
 /// Makes the other timelines copies, and returns those that have moved. A latecomer contests the
 /// `owner` instead. `has_looked` is false at the first look of the timeline `own`. Blocks.
@@ -19,17 +16,18 @@ pub(super) fn outlive(
     own: &Timeline,
     owner: &mut Owner,
     has_looked: bool,
-    now: &dyn Fn() -> i64,
 ) -> Result<Vec<String>, Error> {
     // An operator who has named or forced the owner has preferred it to the timelines there.
     let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
-    let mut late = grown_former(storage, own, owner, now())?;
+    let line = owner.recent_line(own);
+    let waivers = waivers(&line, owner, has_looked)?;
+    let mut late = late_former(&line, owner, &waivers)?;
     let moved = own.outlive_except(|other| {
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
-            late = grown_former(storage, own, owner, now())?;
+            late = late_former(&line, owner, &waivers)?;
         }
-        let may_be_late = may_be_late || has_operator_missed(other, own, now())?;
+        let may_be_late = may_be_late || has_operator_missed(other, own)?;
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -47,79 +45,73 @@ pub(super) fn outlive(
     Ok(moved)
 }
 
-/// A former owner that has objects which its successors did not see.
-fn grown_former(
-    storage: &Arc<dyn Storage>,
-    own: &Timeline,
+/// The list of the owner, which is the first of `line`. Its first look makes that list.
+fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers, Error> {
+    let [own, predecessor, ..] = line else {
+        return Ok(Waivers::default());
+    };
+    if let Some(waivers) = Waivers::of(own)? {
+        return Ok(waivers);
+    }
+    // A former owner's records may be in cold storage.
+    let inherited = Waivers::of(predecessor).unwrap_or_default();
+    let mut waivers = inherited.clone().unwrap_or_default();
+    if let Some(source) = own.source()?
+        && let Some(restored) = line.iter().find(|it| it.id() == source.parent.timeline)
+    {
+        waivers.remove_writes_of(restored);
+    }
+    for (child, former) in line.iter().zip(&line[1..]) {
+        // Without the list of an earlier look, nothing tells which objects were there before.
+        let is_unknown = has_looked || child.id() != own.id() && inherited.is_none();
+        if !owner.is_presumed || is_unknown {
+            waivers.accept(child, former);
+        }
+    }
+    // A forced start waits for no record, and keeps the standby.
+    if own.parent()?.is_some() {
+        waivers.add_records_of(predecessor);
+    }
+    waivers.write(line)?;
+    Ok(waivers)
+}
+
+/// A former owner that has objects which its successors did not see. A cluster that was replaced
+/// and still takes writes counts too: no clock can tell its objects from late ones.
+fn late_former(
+    line: &[Timeline],
     owner: &Owner,
-    now: i64,
+    waivers: &Waivers,
 ) -> Result<Option<String>, Error> {
-    let open = |id: &String| Timeline::new(Arc::clone(storage), id);
-    let line = Vec::from_iter(owner.line.iter().rev().take(1 + FORMERS_MAX).map(open));
-    let Some(predecessor) = line.get(1) else {
+    let [own, predecessor, ..] = line else {
         return Ok(None);
     };
-    // A former owner's records may be in cold storage.
     let mut seen = predecessor.outlived().unwrap_or_default();
     seen.extend(own.outlived()?);
-    // No operator has decided since `former` was the owner, so none has given anything of it up.
-    let mut is_unattended = owner.is_presumed;
+    let (restored, chosen) = match owner.is_presumed {
+        true => (own.source()?.map(|it| it.parent), None),
+        false => (None, RestorePoint::of(own).unwrap_or_default()),
+    };
     for (child, former) in line.iter().zip(&line[1..]) {
-        let is_own = child.id() == own.id();
-        let source = readable(child.source(), is_own)?.map(|it| it.parent);
-        let point = readable(RestorePoint::of(child), is_own)?;
-        let restored = source.filter(|it| is_unattended && it.timeline == former.id());
-        is_unattended &= match is_own {
-            true => point.as_ref().is_none_or(|it| it.listing.is_none()),
-            false => RestorePoint::is_unattended(child).unwrap_or(false),
-        };
-        // Whoever has restored the owner, it lacks what came after its source.
-        let restored = restored.filter(|_| is_own || is_unattended);
-        let mut known = seen
-            .get(former.id())
-            .copied()
-            .max(restored.as_ref().map(Parent::position));
-        if known.is_none() {
-            known = (point.as_ref()).map_or(Ok(None), |it| it.seen_end(former, now))?;
-        }
-        let Some(known) = known else { continue };
-        let is_late = if is_unattended || restored.is_some() {
-            is_unattended && restored.is_some() && has_objected(former)
-                || has_grown(former, child, known)?
-        } else {
-            // A cluster that an operator has replaced may still run. The child's clock may have
-            // been behind at its start, which cannot have come before the operator's listing.
-            let listed = point
-                .as_ref()
-                .and_then(|it| Some(it.listing.as_ref()?.time));
-            let replaced_at = child.began().max(listed.unwrap_or_default());
-            has_grown(former, child, known)?
-                && former.may_have_ended_by(known, replaced_at, now)?
-                && !point.as_ref().is_some_and(|it| it.gives_up_end_of(former))
-        };
-        if is_late {
+        let restored = restored.as_ref().filter(|it| it.timeline == former.id());
+        let known = (seen.get(former.id()).copied())
+            .max(restored.map(|it| it.position()))
+            .max(chosen.as_ref().and_then(|it| it.seen_end(former)));
+        let known = known.filter(|_| !waivers.has_writes_of(former));
+        if waivers.lacks_record_of(former)
+            || known.map_or(Ok(false), |known| has_grown(former, child, known))?
+        {
             return Ok(Some(former.id().to_owned()));
         }
-        // Before 0.12.28 an unattended restore replaced the record of earlier operators.
-        is_unattended &= point.is_none();
     }
     Ok(None)
 }
 
-/// A former owner's records may be in cold storage, and then count as absent.
-fn readable<T>(read: Result<Option<T>, Error>, is_own: bool) -> Result<Option<T>, Error> {
-    read.or_else(|error| if is_own { Err(error) } else { Ok(None) })
-}
-
 /// Whether `other` has objects that the operator who restored `own` could not see.
-fn has_operator_missed(other: &Timeline, own: &Timeline, now: i64) -> Result<bool, Error> {
-    let seen = RestorePoint::of(own)?.map_or(Ok(None), |it| it.seen_end(other, now))?;
+fn has_operator_missed(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
+    let point = RestorePoint::of(own).unwrap_or_default();
+    let seen = point.and_then(|it| it.seen_end(other));
     seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
-}
-
-/// Whether `former` has records for whose deletion an unattended restore would have waited.
-fn has_objected(former: &Timeline) -> bool {
-    former.has_standby().unwrap_or(false) || former.is_superseded().unwrap_or(false)
 }
 
 /// Whether `former` has writes after `known` that the next owner, `child`, did not begin with.

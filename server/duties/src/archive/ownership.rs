@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quoin_archive::{Heir, Owner, Parent, RestorePoint, Source, Storage, Timeline};
+use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
@@ -157,9 +157,7 @@ async fn look(
             let moved = if is_owner(&owner) {
                 memory.lock().update(&mut owner, recorded.is_some());
                 let has_looked = worker.member.note::<Standing>(id).is_owner();
-                latecomers::outlive(storage, &timeline, &mut owner, has_looked, &|| {
-                    worker.archive.now()
-                })?
+                latecomers::outlive(storage, &timeline, &mut owner, has_looked)?
             } else {
                 Vec::new()
             };
@@ -270,9 +268,6 @@ pub(super) fn announce(
             if let Some(heir) = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin)) {
                 noted?;
                 heir.timeline = id;
-                if heir.is_presumed {
-                    RestorePoint::drop_listing(&**storage, &heir.parent)?;
-                }
                 // The quoinctl of 0.8.0 leaves no source in the directory.
                 timeline.write_source(&Source {
                     parent: heir.parent.clone(),
