@@ -172,7 +172,8 @@ impl Owner {
             RestorePoint { parent, listing }.write(timeline.storage())?;
         }
         let line = self.recent_line(timeline);
-        let known = line.iter().take(2).find_map(|it| Waivers::of(it).ok()?);
+        let known = Waivers::of(timeline).unwrap_or_default();
+        let known = known.or_else(|| Waivers::inherited(&line));
         let mut waivers = known.unwrap_or_default();
         for (child, former) in line.iter().zip(&line[1..]) {
             waivers.accept(child, former);

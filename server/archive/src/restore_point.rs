@@ -59,6 +59,30 @@ impl RestorePoint {
         (!self.gives_up_end_of(other)).then(|| end.copied().unwrap_or_default())
     }
 
+    /// Whether an operator has seen writes of `other`, and has restored another timeline.
+    pub fn passes_over(&self, other: &Timeline) -> bool {
+        let end = self.listing.as_ref().and_then(|it| it.ends.get(other.id()));
+        self.parent.timeline != other.id() && end.is_some_and(|it| *it > Position::default())
+    }
+
+    /// Whether an operator may have restored `timeline`, or have decided since it began.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn may_have_chosen(timeline: &Timeline) -> Result<bool, Error> {
+        let Some(last): Option<Self> = document::read(timeline.storage(), NAME)? else {
+            return Ok(false);
+        };
+        let is_own = timeline
+            .source()?
+            .is_some_and(|it| it.parent == last.parent);
+        Ok(match last.listing {
+            Some(listing) => is_own || listing.ends.contains_key(timeline.id()),
+            // The record of an unattended restore has replaced that of any operator.
+            None => !is_own,
+        })
+    }
+
     /// Whether an operator chose a point in the past of `other`, and so wants nothing after it.
     pub fn gives_up_end_of(&self, other: &Timeline) -> bool {
         let end = self.listing.as_ref().and_then(|it| it.ends.get(other.id()));

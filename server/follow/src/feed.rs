@@ -137,6 +137,7 @@ async fn answer(
     if let Some(heir) = rival::heir(&mark)
         && heir.instance != standby.instance
     {
+        spent::note_heard(local, &standby, promotion).await?;
         return Err(Error::DeposedBy(heir.cluster_id));
     }
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
@@ -168,9 +169,7 @@ async fn answer(
             .await?;
     }
     // Not before the step: a leader that dies in between would leave this cluster open for good.
-    if let Some(id) = promotion.filter(|_| standby.is_promoted) {
-        spent::note_heard(local, &standby, id).await?;
-    }
+    spent::note_heard(local, &standby, promotion).await?;
     local.moving.hear_standby();
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.

@@ -137,6 +137,10 @@ async fn release(session: &Session) -> Result<()> {
         note_settled(session).await?;
     } else if is_failover(session) && is_split && is_settled(session) {
         note_undeposed(session).await?;
+    } else if is_failover(session) && is_split && is_heard && !was_settled(session) {
+        // The promotion has had its chance, which a restore of the source would not remember.
+        let list = format!("{SETTLED},{}", Note::Undeposed.read(session));
+        Note::Undeposed.write(session, &list).await?;
     }
     (!is_split).then_some(()).ok_or(Error::NotDeposed)
 }

@@ -39,9 +39,12 @@ pub(crate) fn is_repeated(
 pub(crate) async fn note_heard(
     local: &Local,
     standby: &AnnounceRequest,
-    promotion: u64,
+    promotion: Option<u64>,
 ) -> Result<()> {
-    add(local, &[promotion, standby.instance]).await
+    match promotion.filter(|_| standby.is_promoted) {
+        Some(id) => add(local, &[id, standby.instance]).await,
+        None => Ok(()),
+    }
 }
 
 /// Commits that this cluster follows the `writer` that its source's feed names.
@@ -51,7 +54,8 @@ pub(crate) async fn note_followed(local: &Local, writer: u64) -> Result<()> {
     if writer == writer::name(source.instance, source.cluster_id) {
         return Ok(());
     }
-    add(local, &[writer]).await
+    // The second is the id itself, unless the source is a standby too. A recovered copy keeps it.
+    add(local, &[writer, writer::name(writer, source.cluster_id)]).await
 }
 
 /// Of two concurrent calls one can be lost. The next announcement or feed message repeats it.

@@ -129,3 +129,16 @@ async fn a_replaced_cluster_that_writes_on_contests_a_restore_of_its_latest_stat
     site.run(&format!("archive take-over archive --timeline={own}"), 0);
     wait_gauge(&heir, "owner", |it| it == 1).await;
 }
+
+#[tokio::test]
+async fn an_owner_without_a_list_waives_no_record_that_no_operator_has_seen() {
+    let mut site = production().await;
+    let folder = site.first_folder();
+    site.suffer(Event::Loss, 2).await;
+    let own = site.wait_line(2).await.remove(1);
+    site.cluster.terminate(0).await.unwrap();
+    fs::remove_file(site.path(&format!("archive/{own}/waived.json"))).unwrap();
+    fs::write(folder.join("standby.json"), "true").unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_roles(&["rival", "rival"]).await;
+}

@@ -4,8 +4,10 @@ use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
+use super::promotion::{pair_with_archive, restore_despite};
 use super::split_brain::{copy_volume, return_on_copy, standby_of, switched, twin_of};
 use super::support::{assert_same, ctl, eventually, follow, force, problem, restart};
+use crate::managed::{lose_disk, wait_archived};
 use crate::support::{get, put};
 
 const RIVAL: &str = "was promoted, and takes writes too";
@@ -116,5 +118,54 @@ async fn a_promoted_clone_deposes_a_primary_only_once_although_its_original_foll
     restart(&mut first, &[]).await;
     clone.start_all().unwrap();
     problem(&first, RIVAL).await;
+    put(&first, 0, "k", "still open").await;
+}
+
+#[tokio::test]
+async fn a_promotion_that_has_called_a_deposed_primary_does_not_depose_it_after_a_reopening() {
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut standbys = [standby_of(&first).await, standby_of(&first).await];
+    first.kill_all().unwrap();
+    for standby in &standbys {
+        force(standby, Verb::Promote).await;
+    }
+    standbys[1].kill_all().unwrap();
+    first.start_all().unwrap();
+    moving::wait_phase(&first, MovePhase::Deposed)
+        .await
+        .unwrap();
+    standbys[1].start_all().unwrap();
+    problem(&first, RIVAL).await;
+    standbys.iter_mut().for_each(|it| it.kill_all().unwrap());
+    force(&first, Verb::Abort).await;
+    restart(&mut first, &[]).await;
+    standbys[1].start_all().unwrap();
+    problem(&first, RIVAL).await;
+    put(&first, 0, "k", "still open").await;
+}
+
+#[tokio::test]
+async fn a_promotion_that_a_follower_has_heard_does_not_depose_its_later_restore() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut first, mut second, _) = pair_with_archive(archive.path()).await;
+    restart(&mut first, &[&follow(&second)]).await;
+    ctl(&second, "move status --wait").unwrap();
+    force(&second, Verb::Cut).await;
+    ctl(&first, "move status --wait").unwrap();
+    let mut third = standby_of(&first).await;
+    first.kill_all().unwrap();
+    force(&third, Verb::Promote).await;
+    first.start_all().unwrap();
+    problem(&first, RIVAL).await;
+    eventually(&third, "move status", "correct the problem before").await;
+    third.kill_all().unwrap();
+    force(&first, Verb::Cut).await;
+    wait_archived(&first, put(&first, 0, "k", "latest").await).await;
+    second.kill_all().unwrap();
+    first.set_flags(0, &[]).unwrap();
+    lose_disk(&mut first, 0);
+    restore_despite(&mut first, archive.path(), "had a standby").await;
+    third.start_all().unwrap();
+    problem(&third, "if it has replaced this one").await;
     put(&first, 0, "k", "still open").await;
 }

@@ -20,14 +20,20 @@ pub(super) fn outlive(
     // An operator who has named or forced the owner has preferred it to the timelines there.
     let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
     let line = owner.recent_line(own);
+    let chosen = match (!owner.is_presumed).then(|| RestorePoint::of(own)) {
+        // The first look records all that it does not report, so it must know the listing.
+        Some(read) if !has_looked => read?,
+        read => read.and_then(Result::unwrap_or_default),
+    };
+    let chosen = chosen.as_ref();
     let waivers = waivers(&line, owner, has_looked)?;
-    let mut late = late_former(&line, owner, &waivers)?;
+    let mut late = late_former(&line, owner, &waivers, chosen)?;
     let moved = own.outlive_except(|other| {
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
-            late = late_former(&line, owner, &waivers)?;
+            late = late_former(&line, owner, &waivers, chosen)?;
         }
-        let may_be_late = may_be_late || has_operator_missed(other, own)?;
+        let may_be_late = may_be_late || has_operator_missed(other, chosen)?;
         let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -47,30 +53,26 @@ pub(super) fn outlive(
 
 /// The list of the owner, which is the first of `line`. Its first look makes that list.
 fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers, Error> {
-    let [own, predecessor, ..] = line else {
+    let [own, _, ..] = line else {
         return Ok(Waivers::default());
     };
     if let Some(waivers) = Waivers::of(own)? {
         return Ok(waivers);
     }
-    // A former owner's records may be in cold storage.
-    let inherited = Waivers::of(predecessor).unwrap_or_default();
+    let inherited = Waivers::inherited(line);
     let mut waivers = inherited.clone().unwrap_or_default();
-    if let Some(source) = own.source()?
-        && let Some(restored) = line.iter().find(|it| it.id() == source.parent.timeline)
-    {
-        waivers.remove_writes_of(restored);
-    }
     for (child, former) in line.iter().zip(&line[1..]) {
-        // Without the list of an earlier look, nothing tells which objects were there before.
-        let is_unknown = has_looked || child.id() != own.id() && inherited.is_none();
-        if !owner.is_presumed || is_unknown {
+        let is_own = child.id() == own.id();
+        // An earlier release has made no list at the child's first look.
+        let is_unlisted = has_looked || !is_own && inherited.is_none();
+        // A former owner's records may be in cold storage.
+        let is_chosen = || RestorePoint::may_have_chosen(child).unwrap_or(false);
+        if !owner.is_presumed || is_unlisted && is_chosen() {
             waivers.accept(child, former);
+        } else if (is_own || is_unlisted) && child.parent().is_ok_and(|it| it.is_some()) {
+            // A forced start waits for no record, and keeps the standby.
+            waivers.add_records_of(former);
         }
-    }
-    // A forced start waits for no record, and keeps the standby.
-    if own.parent()?.is_some() {
-        waivers.add_records_of(predecessor);
     }
     waivers.write(line)?;
     Ok(waivers)
@@ -82,21 +84,25 @@ fn late_former(
     line: &[Timeline],
     owner: &Owner,
     waivers: &Waivers,
+    chosen: Option<&RestorePoint>,
 ) -> Result<Option<String>, Error> {
     let [own, predecessor, ..] = line else {
         return Ok(None);
     };
     let mut seen = predecessor.outlived().unwrap_or_default();
     seen.extend(own.outlived()?);
-    let (restored, chosen) = match owner.is_presumed {
-        true => (own.source()?.map(|it| it.parent), None),
-        false => (None, RestorePoint::of(own).unwrap_or_default()),
+    let restored = match (owner.is_presumed, own.parent()?) {
+        (false, _) => None,
+        (true, None) => own.source()?.map(|it| it.parent),
+        // The objects of a corrupt writer may reach beyond the true history.
+        (true, Some(_)) if predecessor.is_distrusted()? => None,
+        (true, parent) => parent,
     };
     for (child, former) in line.iter().zip(&line[1..]) {
         let restored = restored.as_ref().filter(|it| it.timeline == former.id());
         let known = (seen.get(former.id()).copied())
             .max(restored.map(|it| it.position()))
-            .max(chosen.as_ref().and_then(|it| it.seen_end(former)));
+            .max(chosen.and_then(|it| it.seen_end(former)));
         let known = known.filter(|_| !waivers.has_writes_of(former));
         if waivers.lacks_record_of(former)
             || known.map_or(Ok(false), |known| has_grown(former, child, known))?
@@ -107,10 +113,9 @@ fn late_former(
     Ok(None)
 }
 
-/// Whether `other` has objects that the operator who restored `own` could not see.
-fn has_operator_missed(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
-    let point = RestorePoint::of(own).unwrap_or_default();
-    let seen = point.and_then(|it| it.seen_end(other));
+/// Whether `other` has objects that an operator could not see when the point was `chosen`.
+fn has_operator_missed(other: &Timeline, chosen: Option<&RestorePoint>) -> Result<bool, Error> {
+    let seen = chosen.and_then(|it| it.seen_end(other));
     seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
 }
 
