@@ -256,24 +256,48 @@ async fn a_recorded_heir_and_its_deposed_source_know_the_id_of_the_promotion() {
         .unwrap();
 }
 
+/// The promotion that `v12-reopened` has heard.
+const SPENT: u64 = 11_203_897_692_402_192_585;
+
+/// Calls as the standby of `v12-reopened`, and returns the primary's phase.
+async fn announce(primary: &Cluster, phase: MovePhase, promotion: Option<u64>) -> MovePhase {
+    let mut request = tonic::Request::new(AnnounceRequest {
+        instance: 15_682_549_744_598_900_016,
+        source_instance: 8_401_311_173_440_934_055,
+        phase: phase.into(),
+        is_promoted: phase == MovePhase::Open,
+        ..AnnounceRequest::default()
+    });
+    if let Some(id) = promotion {
+        request.metadata_mut().insert("quoin-promotion", id.into());
+    }
+    let mut client = MoveClient::new(primary.channel(0).unwrap());
+    client.announce(request).await.unwrap().get_ref().phase()
+}
+
 #[tokio::test]
 async fn a_recorded_primary_is_deposed_only_by_another_promotion_than_the_one_that_it_knows() {
-    const SPENT: u64 = 11_203_897_692_402_192_585;
     let cluster = start(Options::new(1), Some("v12-reopened"));
     moving::wait_phase(&cluster, MovePhase::Open).await.unwrap();
-    let mut client = MoveClient::new(cluster.channel(0).unwrap());
     for (id, phase) in [(SPENT, MovePhase::Open), (SPENT + 1, MovePhase::Deposed)] {
-        let mut request = tonic::Request::new(AnnounceRequest {
-            instance: 15_682_549_744_598_900_016,
-            source_instance: 8_401_311_173_440_934_055,
-            phase: MovePhase::Open.into(),
-            is_promoted: true,
-            ..AnnounceRequest::default()
-        });
-        request.metadata_mut().insert("quoin-promotion", id.into());
-        let answer = client.announce(request).await.unwrap().into_inner();
-        assert_eq!(answer.phase(), phase);
+        assert_eq!(announce(&cluster, MovePhase::Open, Some(id)).await, phase);
     }
+}
+
+#[tokio::test]
+async fn a_promotion_that_has_called_without_its_id_does_not_depose_again_after_an_upgrade() {
+    use MovePhase::{Deposed, Following, Open};
+    let cluster = start(Options::new(1), Some("v12-reopened"));
+    moving::wait_phase(&cluster, Open).await.unwrap();
+    assert_eq!(announce(&cluster, Following, None).await, Open);
+    assert_eq!(announce(&cluster, Open, None).await, Deposed);
+    let abort = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Abort)
+    };
+    moving::complete(&cluster, 0, abort).await.unwrap();
+    assert_eq!(announce(&cluster, Open, Some(SPENT + 1)).await, Open);
+    assert_eq!(announce(&cluster, Open, Some(SPENT + 2)).await, Deposed);
 }
 
 #[tokio::test]

@@ -155,6 +155,9 @@ async fn answer(
     let follows_again = mark.phase() == MovePhase::Open
         && standby.phase() == MovePhase::Following
         && known.is_some_and(|it| it.is_promoted);
+    if promotion.is_none() && standby.is_promoted && known.is_some_and(|it| !it.is_promoted) {
+        spent::note_unnamed(local, standby.instance).await?;
+    }
     if let Some(known) = known.filter(|_| standby.is_promoted || follows_again) {
         // A standby that has returned on an old volume counts its epochs a second time.
         standby.epoch = standby.epoch.max(known.epoch + 1);

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::member::Local;
 use crate::{notes::Note, writer};
 
-/// A promotion takes at most two.
+/// A promotion that was both followed and heard takes three.
 const IDS_MAX: usize = 128;
 
 /// Whether the `promotion` of `standby` has had its chance, so that its call must change nothing.
@@ -47,6 +47,17 @@ pub(crate) async fn note_heard(
     }
 }
 
+/// Commits that the id of the next promotion of the standby `instance` is not known, before that
+/// promotion is recorded. It would otherwise pass for a further one once it calls with its id.
+pub(crate) async fn note_unnamed(local: &Local, instance: u64) -> Result<()> {
+    let mut known = read(local);
+    if !known.contains(&instance) {
+        return Ok(());
+    }
+    known.retain(|id| *id != instance);
+    write(local, known.iter()).await
+}
+
 /// Commits that this cluster follows the `writer` that its source's feed names.
 pub(crate) async fn note_followed(local: &Local, writer: u64) -> Result<()> {
     let source = local.mark().source;
@@ -65,8 +76,11 @@ async fn add(local: &Local, ids: &[u64]) -> Result<()> {
         return Ok(());
     }
     known.retain(|id| !ids.contains(id));
-    let all = ids.iter().chain(&known).take(IDS_MAX);
-    let text = Vec::from_iter(all.map(u64::to_string)).join(" ");
+    write(local, ids.iter().chain(&known)).await
+}
+
+async fn write(local: &Local, ids: impl Iterator<Item = &u64>) -> Result<()> {
+    let text = Vec::from_iter(ids.take(IDS_MAX).map(u64::to_string)).join(" ");
     Note::Spent.write(local, &text).await
 }
 
