@@ -6,7 +6,8 @@
 use serde_json::Value;
 
 use crate::object::parse_epoch;
-use crate::{Error, Storage, Timeline, document, owner, restore_point, site_document, waivers};
+use crate::{Error, Storage, Timeline, document, site_document};
+use crate::{owner, restore_point, standby_records, waivers};
 
 /// The documents of a timeline whose content is read. `timeline.json` is checked as the head.
 const STEMS: [&str; 8] = [
@@ -35,7 +36,12 @@ pub fn damaged_documents<'a>(
         site.is_some_and(|it| site_document(it) == name)
     };
     let is_epoch = |name: &str| name.strip_suffix(".json").and_then(parse_epoch).is_some();
-    let fixed = [owner::NAME, owner::CLAIMANT_NAME, restore_point::NAME];
+    let fixed = [
+        owner::NAME,
+        owner::CLAIMANT_NAME,
+        restore_point::NAME,
+        standby_records::NAME,
+    ];
     let mut names = Vec::from(fixed.map(str::to_owned));
     names.extend(list(storage, "", is_site)?);
     for timeline in timelines {

@@ -171,16 +171,9 @@ impl Owner {
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));
             RestorePoint { parent, listing }.write(timeline.storage())?;
         }
-        let line = self.recent_line(timeline);
-        let known = Waivers::of(timeline).unwrap_or_default();
-        let known = known.or_else(|| Waivers::inherited(&line));
-        let mut waivers = known.unwrap_or_default();
-        for (child, former) in line.iter().zip(&line[1..]) {
-            waivers.accept(child, former);
-        }
-        if line.len() > 1 {
-            waivers.write(&line)?;
-        }
+        Waivers::renew(&self.recent_line(timeline), |waivers, child, former| {
+            waivers.accept(child, former, None)
+        })?;
         let decided = Self {
             line: self.line,
             undone_line: self.undone_line,

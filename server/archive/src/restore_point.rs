@@ -55,14 +55,12 @@ impl RestorePoint {
 
     /// How far an operator has seen `other`, if later objects would be news to that operator.
     pub fn seen_end(&self, other: &Timeline) -> Option<Position> {
-        let end = self.listing.as_ref()?.ends.get(other.id());
-        (!self.gives_up_end_of(other)).then(|| end.copied().unwrap_or_default())
+        (self.listed_end(other)).filter(|_| !self.gives_up_end_of(other))
     }
 
     /// Whether an operator has seen writes of `other`, and has restored another timeline.
     pub fn passes_over(&self, other: &Timeline) -> bool {
-        let end = self.listing.as_ref().and_then(|it| it.ends.get(other.id()));
-        self.parent.timeline != other.id() && end.is_some_and(|it| *it > Position::default())
+        self.parent.timeline != other.id() && self.listed_end(other) > Some(Position::default())
     }
 
     /// Whether an operator may have restored `timeline`, or have decided since it began.
@@ -85,9 +83,14 @@ impl RestorePoint {
 
     /// Whether an operator chose a point in the past of `other`, and so wants nothing after it.
     pub fn gives_up_end_of(&self, other: &Timeline) -> bool {
-        let end = self.listing.as_ref().and_then(|it| it.ends.get(other.id()));
-        self.parent.timeline == other.id()
-            && end.is_some_and(|it| self.parent.revision < it.revision)
+        let end = self.listed_end(other).map(|it| it.revision);
+        self.parent.timeline == other.id() && Some(self.parent.revision) < end
+    }
+
+    /// `None` without a listing. A timeline that is not in it had no objects.
+    fn listed_end(&self, other: &Timeline) -> Option<Position> {
+        let end = self.listing.as_ref()?.ends.get(other.id());
+        Some(end.copied().unwrap_or_default())
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Kind, Parent, RestorePoint, Timeline, document};
+use crate::{Error, Kind, Parent, RestorePoint, SeenRecords, Timeline, document, standby_records};
 
 pub(crate) const STEM: &str = "waived";
 
@@ -18,7 +18,7 @@ pub(crate) const STEM: &str = "waived";
 pub struct Waivers(BTreeSet<String>);
 
 impl Waivers {
-    /// `None` until `timeline` has been the owner under 0.12.29 or later.
+    /// `None` until `timeline` has been the heir or the owner under 0.12.29 or later.
     ///
     /// # Errors
     /// The storage failed.
@@ -26,38 +26,51 @@ impl Waivers {
         document::read(timeline.storage(), &timeline.document(STEM))
     }
 
-    /// What the first of `line` takes over from its predecessor; `None` if that has no list.
-    pub fn inherited(line: &[Timeline]) -> Option<Self> {
-        // A list that cannot be read, as in cold storage, waives nothing.
-        let mut waivers = Self::of(line.get(1)?).unwrap_or(Some(Self::default()))?;
-        // A further restore of a timeline may want the writes that an earlier one gave up.
-        if let Ok(Some(source)) = line[0].source() {
-            waivers
-                .0
-                .remove(&changes(&line[0].sibling(&source.parent.timeline)));
-        }
-        Some(waivers)
-    }
-
-    /// Replaces the list of the first of `line`, without the timelines that are not in `line`.
+    /// Writes the list of the first of `line`: what it and its predecessor have listed, and what
+    /// `add` adds for each timeline and the owner before it.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn write(&mut self, line: &[Timeline]) -> Result<(), Error> {
-        let [owner, formers @ ..] = line else {
-            return Ok(());
+    pub fn renew(
+        line: &[Timeline],
+        mut add: impl FnMut(&mut Self, &Timeline, &Timeline) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
+        let [own, predecessor, ..] = line else {
+            return Ok(Self::default());
         };
+        // A list that cannot be read, as in cold storage, waives nothing.
+        let listed = |timeline| Self::of(timeline).ok().flatten().unwrap_or_default();
+        let (mut waivers, formers) = (listed(predecessor), &line[1..]);
+        // A further restore of a timeline may want the writes that an earlier one gave up.
+        if let Ok(Some(source)) = own.source() {
+            let restored = own.sibling(&source.parent.timeline);
+            waivers.0.remove(&changes(&restored));
+        }
+        waivers.0.extend(listed(own).0);
+        for (child, former) in line.iter().zip(formers) {
+            add(&mut waivers, child, former)?;
+        }
         let is_current = |name: &String| formers.iter().any(|it| name.starts_with(it.id()));
-        self.0.retain(is_current);
-        document::write(owner.storage(), &owner.document(STEM), self)
+        waivers.0.retain(is_current);
+        document::write(own.storage(), &own.document(STEM), &waivers)?;
+        Ok(waivers)
     }
 
-    /// Adds what an operator gives up of `former` by accepting `child` as the next owner.
-    pub fn accept(&mut self, child: &Timeline, former: &Timeline) {
+    /// Adds what an operator gives up of `former` by accepting `child` as the next owner. Without
+    /// `seen`, that operator knows the records that are there now.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn accept(
+        &mut self,
+        child: &Timeline,
+        former: &Timeline,
+        seen: Option<&SeenRecords>,
+    ) -> Result<(), Error> {
         // A standby has its data from the feed, and its primary may go on in the same archive.
         let was_standby = has_followed(child, former).unwrap_or(false);
         if was_standby {
-            self.0.extend(records(former));
+            self.0.extend(standby_records::names(former));
         }
         // A former owner's records may be in cold storage.
         let point = RestorePoint::of(child).ok().flatten();
@@ -66,12 +79,20 @@ impl Waivers {
         {
             self.0.insert(changes(former));
         }
-        self.add_records_of(former);
+        match seen {
+            Some(seen) => self.0.extend(seen.names.iter().cloned()),
+            None => self.add_records_of(former)?,
+        }
+        Ok(())
     }
 
     /// Adds the records of a standby that `former` has now.
-    pub fn add_records_of(&mut self, former: &Timeline) {
-        self.0.extend(present_records(former));
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn add_records_of(&mut self, former: &Timeline) -> Result<(), Error> {
+        self.0.extend(standby_records::present(former)?);
+        Ok(())
     }
 
     /// Whether the later writes of `former` do not count.
@@ -80,8 +101,11 @@ impl Waivers {
     }
 
     /// Whether `former` has a further record for whose deletion an unattended restore would wait.
-    pub fn lacks_record_of(&self, former: &Timeline) -> bool {
-        present_records(former).any(|name| !self.0.contains(&name))
+    ///
+    /// # Errors
+    /// The storage failed, or does not deliver such a record.
+    pub fn lacks_record_of(&self, former: &Timeline) -> Result<bool, Error> {
+        standby_records::has_other(former, &self.0)
     }
 }
 
@@ -98,17 +122,6 @@ fn has_followed(child: &Timeline, former: &Timeline) -> Result<bool, Error> {
 
 fn changes(timeline: &Timeline) -> String {
     format!("{}/{}", timeline.id(), Kind::Segment.folder())
-}
-
-fn records(timeline: &Timeline) -> [String; 2] {
-    ["standby", "superseded"].map(|stem| timeline.document(stem))
-}
-
-/// The records may be in cold storage, and then count as absent.
-fn present_records(timeline: &Timeline) -> impl Iterator<Item = String> {
-    let present = [timeline.has_standby(), timeline.is_superseded()];
-    let names = records(timeline).into_iter().zip(present);
-    names.filter_map(|(name, is_present)| is_present.unwrap_or(false).then_some(name))
 }
 
 #[cfg(test)]
@@ -136,8 +149,8 @@ mod tests {
             own.write_source(&source).unwrap();
             let until = Some(until);
             own.write_followed(Followed { until, epoch: 3 }).unwrap();
-            let mut waivers = Waivers::default();
-            waivers.accept(&own, &former);
+            let accept = |it: &mut Waivers, child: &_, former: &_| it.accept(child, former, None);
+            let waivers = Waivers::renew(&[own.clone(), former.clone()], accept).unwrap();
             assert_eq!(
                 waivers.has_writes_of(&former),
                 expected,
@@ -145,12 +158,15 @@ mod tests {
             );
 
             // The next owner inherits that, unless it is a restore of the same timeline.
-            waivers.write(&[own.clone(), former.clone()]).unwrap();
-            let line = [own.sibling(&Timeline::new_id(3)), own, former];
-            let inherits = || Waivers::inherited(&line).unwrap().has_writes_of(&line[2]);
-            assert_eq!(inherits(), expected);
-            line[0].write_source(&source).unwrap();
-            assert!(!inherits());
+            for (began, is_restore) in [(3, false), (4, true)] {
+                let next = own.sibling(&Timeline::new_id(began));
+                if is_restore {
+                    next.write_source(&source).unwrap();
+                }
+                let line = [next, own.clone(), former.clone()];
+                let inherited = Waivers::renew(&line, |_, _, _| Ok(())).unwrap();
+                assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
+            }
         }
     }
 
@@ -159,17 +175,18 @@ mod tests {
         let own = Timeline::new(Arc::new(Memory::default()), "20270109T182707.838Z-69f2adac");
         let former = own.sibling("20261231T202707.838Z-8898e7ef");
         former.write_standby().unwrap();
-        let mut waivers = Waivers::default();
-        waivers.add_records_of(&former);
-        waivers.0.extend([changes(&former), changes(&own)]);
-        waivers.write(&[own.clone(), former.clone()]).unwrap();
+        let add = |waivers: &mut Waivers, own: &_, former: &_| {
+            waivers.0.extend([changes(former), changes(own)]);
+            waivers.add_records_of(former)
+        };
+        Waivers::renew(&[own.clone(), former.clone()], add).unwrap();
         let written = document::read_bytes(own.storage(), &own.document(STEM)).unwrap();
         let recorded = include_str!("../testdata/waived.json");
         assert_eq!(String::from_utf8(written).unwrap(), recorded);
 
         let waivers = Waivers::of(&own).unwrap().unwrap();
-        assert!(waivers.has_writes_of(&former) && !waivers.lacks_record_of(&former));
+        assert!(waivers.has_writes_of(&former) && !waivers.lacks_record_of(&former).unwrap());
         former.write_superseded(1).unwrap();
-        assert!(waivers.lacks_record_of(&former));
+        assert!(waivers.lacks_record_of(&former).unwrap());
     }
 }

@@ -397,7 +397,7 @@ async fn segments_that_return_between_a_restore_and_its_start_contest_the_owner(
 
 #[tokio::test]
 async fn a_mirror_that_deletes_the_record_of_a_restore_hides_no_segments() {
-    return_segments_between_two_members(&["restored.json", "claimant.json"]).await;
+    return_segments_between_two_members(&["restored.json", "seen.json", "claimant.json"]).await;
 }
 
 async fn return_segments_between_two_members(deleted: &[&str]) {

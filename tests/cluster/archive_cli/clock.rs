@@ -388,12 +388,7 @@ async fn a_revert_hears_of_a_corrected_clock_before_the_archive_does() {
 async fn a_replaced_cluster_whose_clock_is_ahead_does_not_contest_a_restore_to_its_past() {
     let site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put who right", "put who mistake"]).await;
-    let mut heir = site.prepare_other(&[]);
-    let member = heir.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --to=2 --take-over"),
-        0,
-    );
+    let mut heir = site.claim("--to=2");
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;
     let ids = site.wait_roles(&["former owner", "owner"]).await;

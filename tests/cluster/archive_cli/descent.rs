@@ -213,12 +213,7 @@ async fn a_time_in_a_deleted_ancestor_is_not_answered_by_the_one_before() {
 #[tokio::test]
 async fn a_drill_that_took_over_hides_no_time_that_production_has_inherited() {
     let mut site = production().await;
-    let mut drill = site.prepare_other(&[]);
-    let member = drill.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
+    let mut drill = site.claim("");
     start_and_write(&mut drill, "drill").await;
     wait_gauge(&drill, "owner", |it| it == 1).await;
     drill.kill_all().unwrap();
@@ -350,12 +345,7 @@ async fn an_old_cluster_that_wakes_up_blocks_no_time_of_the_new_one() {
     let mut site = Site::start(Options::new(1)).await;
     site.write(&["put who old"]).await;
     site.cluster.terminate(0).await.unwrap();
-    let mut new = site.prepare_other(&[]);
-    let member = new.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
+    let mut new = site.claim("");
     start_and_write(&mut new, "new").await;
     let time = last_time(&site);
     start_and_write(&mut site.cluster, "forgotten").await;

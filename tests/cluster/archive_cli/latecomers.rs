@@ -3,6 +3,7 @@
 
 use std::{fs, path::PathBuf};
 
+use quoin_archive::{Owner, Timeline};
 use quoin_tests::{cluster::Options, wait};
 
 use super::clock::shift_clock;
@@ -41,7 +42,7 @@ impl Site {
     /// Waits until the cluster owns the archive as the last of `count` owners, and returns them.
     async fn wait_line(&self, count: usize) -> Vec<String> {
         let line = wait::until("the owners", wait::DEADLINE, async || {
-            let owner = quoin_archive::Owner::read(&*self.storage()).unwrap();
+            let owner = Owner::read(&*self.storage()).unwrap();
             let owner = owner.unwrap_or_default();
             let is_sole = owner.line.len() == count && owner.contested_by.is_none();
             is_sole
@@ -115,12 +116,7 @@ async fn a_standby_that_an_operator_has_overruled_is_not_late_after_further_loss
 #[tokio::test]
 async fn a_replaced_cluster_that_writes_on_contests_a_restore_of_its_latest_state() {
     let site = production().await;
-    let mut heir = site.prepare_other(&[]);
-    let member = heir.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
+    let mut heir = site.claim("");
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;
     site.write(&["put who straggler"]).await;
@@ -141,4 +137,91 @@ async fn an_owner_without_a_list_waives_no_record_that_no_operator_has_seen() {
     fs::write(folder.join("standby.json"), "true").unwrap();
     site.cluster.start_all().unwrap();
     site.wait_roles(&["rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn an_operator_waives_only_the_records_that_the_restore_has_found() {
+    for is_late in [false, true] {
+        let mut site = production().await;
+        site.cluster.kill_all().unwrap();
+        let record = site.first_folder().join("standby.json");
+        if !is_late {
+            fs::write(&record, "true").unwrap();
+        }
+        let mut heir = site.claim("");
+        fs::write(&record, "true").unwrap();
+        start_and_write(&mut heir, "heir").await;
+        if is_late {
+            let own = site.wait_roles(&["rival", "rival"]).await.remove(1);
+            site.run(&format!("archive take-over archive --timeline={own}"), 0);
+        }
+        wait_gauge(&heir, "owner", |it| it == 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_of_a_printed_position_waives_no_record_and_says_so() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    fs::write(site.first_folder().join("standby.json"), "true").unwrap();
+    let said = site.restore(&format!("--to=2.0 {BUMP} --take-over")).await;
+    assert!(said.contains("has records of a standby"), "{said}");
+    site.wait_roles(&["rival", "rival"]).await;
+}
+
+#[cfg(debug_assertions)]
+#[tokio::test]
+async fn objects_that_arrive_during_the_first_base_of_a_forced_start_are_late() {
+    for is_record in [true, false] {
+        let mut site = production().await;
+        site.cluster.terminate(0).await.unwrap();
+        let (folder, data) = (site.first_folder(), &site.cluster.member(0).unwrap().data);
+        let data = data.clone();
+        if !is_record {
+            copy(&data, &site.path("volume"));
+            copy(&folder, &site.path("early"));
+            start_and_write(&mut site.cluster, "late").await;
+            site.cluster.kill_all().unwrap();
+            fs::rename(&folder, site.path("whole")).unwrap();
+            fs::rename(site.path("early"), &folder).unwrap();
+            fs::remove_dir_all(&data).unwrap();
+            fs::rename(site.path("volume"), &data).unwrap();
+        }
+        let flags = ["--force-new-cluster", "--manage-membership=false"];
+        site.cluster.set_flags(0, &flags).unwrap();
+        let held = [("QUOIN_FAILPOINTS", "archive-before-object=pause".to_owned())];
+        site.cluster.start_member_with(0, &held).unwrap();
+        site.wait_logged("since this cluster's history has forked")
+            .await;
+        match is_record {
+            true => fs::write(folder.join("standby.json"), "true").unwrap(),
+            false => copy(&site.path("whole"), &folder),
+        }
+        site.arm("archive-before-object", "off").await;
+        wait_gauge(&site.cluster, "bases_total", |it| it > 0).await;
+        site.wait_logged("does not own the archive").await;
+    }
+}
+
+#[tokio::test]
+async fn an_owner_that_an_operator_has_passed_over_may_write_on() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    let first = site.wait_line(2).await.remove(0);
+    let mut heir = site.claim(&format!("--timeline={first}"));
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+    site.write(&["put who straggler"]).await;
+    let revision = wait_gauge(&site.cluster, "revision", |_| true).await;
+    site.cluster.kill_all().unwrap();
+    let line = Owner::read(&*site.storage()).unwrap().unwrap().line;
+    let own = Timeline::new(site.storage(), &line[2]);
+    let outlived = wait::until("a look after that write", wait::DEADLINE, async || {
+        let end = own.outlived().unwrap()[&line[1]];
+        (end.revision >= revision)
+            .then_some(())
+            .ok_or(format!("{end:?}"))
+    });
+    outlived.await.unwrap();
+    wait_gauge(&heir, "owner", |it| it == 1).await;
 }

@@ -6,21 +6,10 @@ use quoin_offline::archive::History;
 use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
-use super::ownership::{BUMP, MANAGED, drill, production, start_and_write};
+use super::ownership::{MANAGED, drill, production, start_and_write};
 use crate::client_tls::{command, finish};
 
 const CLAIMED: &str = "another restore has claimed";
-
-/// Restores the archive with `--take-over` for other hosts, which are not managed or started.
-fn claim(site: &Site) -> Cluster {
-    let heir = site.prepare_other(&[]);
-    let member = heir.founding_flags(0).unwrap().join(" ");
-    site.run(
-        &format!("snapshot restore archive {member} {BUMP} --take-over"),
-        0,
-    );
-    heir
-}
 
 #[tokio::test]
 async fn replaced_hosts_wait_without_the_record_of_the_owner_too() {
@@ -29,7 +18,7 @@ async fn replaced_hosts_wait_without_the_record_of_the_owner_too() {
         site.cluster.kill_all().unwrap();
         let mut moved = match is_managed {
             true => site.prepare_other(&[MANAGED]),
-            false => claim(&site),
+            false => site.claim(""),
         };
         if !is_managed {
             let flags = site.cluster.founding_flags(0).unwrap();
@@ -61,7 +50,7 @@ async fn replaced_hosts_wait_without_the_record_of_the_owner_too() {
 async fn the_owner_reports_a_claim_and_its_hosts_wait_until_that_is_withdrawn() {
     let mut site = production().await;
     let ids = site.wait_roles(&["owner"]).await;
-    let _heir = claim(&site);
+    let _heir = site.claim("");
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
     site.lose_disk();
     site.wait_logged(CLAIMED).await;
@@ -89,7 +78,7 @@ async fn during_restore<T>(site: &mut Site, event: impl AsyncFnOnce(&Site) -> T)
 #[tokio::test]
 async fn a_claim_stops_a_restore_that_is_under_way() {
     let mut site = production().await;
-    let _heir = during_restore(&mut site, async |site| claim(site)).await;
+    let _heir = during_restore(&mut site, async |site| site.claim("")).await;
     site.wait_logged(CLAIMED).await;
 }
 
@@ -183,7 +172,7 @@ async fn an_older_copy_below_the_mount_point_is_not_restored_after_the_archive_w
             drill(&site).await;
             "has not taken the archive over"
         } else {
-            claim(&site);
+            site.claim("");
             CLAIMED
         };
         site.lose_disk();
@@ -282,7 +271,7 @@ async fn the_host_whose_volume_has_moved_to_another_one_waits() {
 async fn a_restore_gives_way_to_an_operator_whose_claim_it_has_replaced() {
     let mut site = production().await;
     site.cluster.kill_all().unwrap();
-    let _heir = claim(&site);
+    let _heir = site.claim("");
     // What a late write of an unattended restore leaves.
     let storage = site.storage();
     let mut owner = quoin_archive::Owner::read(&*storage).unwrap().unwrap();
@@ -302,7 +291,7 @@ async fn a_take_over_during_the_pause_of_a_claim_undoes_that_claim() {
     assert!(history.take_over(1, &[2]).unwrap());
     assert!(history.confirm_claim(1, &[2]).unwrap());
     assert!(!site.path("archive/restored.json").exists());
-    let mut heir = claim(&site);
+    let mut heir = site.claim("");
     // As if the first writes of the claim had been slow.
     let records = || {
         ["restored", "claimant"]
@@ -322,7 +311,7 @@ async fn the_listing_of_a_discarded_restore_excuses_no_unattended_one() {
     let mut site = production().await;
     let owner = site.wait_roles(&["owner"]).await.remove(0);
     site.cluster.kill_all().unwrap();
-    drop(claim(&site));
+    drop(site.claim(""));
     site.run(&format!("archive take-over archive --timeline={owner}"), 0);
     site.lose_disk();
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Error, Owner, RestorePoint, Storage, Timeline, Waivers};
+use quoin_archive::{Error, Owner, RestorePoint, SeenRecords, Storage, Timeline, Waivers};
 use quoin_offline::archive::Catalog;
 use quoin_store::mvcc::change_set::Position;
 
@@ -51,31 +51,49 @@ pub(super) fn outlive(
     Ok(moved)
 }
 
-/// The list of the owner, which is the first of `line`. Its first look makes that list.
+/// Makes the list of the heir `own` before it begins. Its first base can take long, and what is
+/// copied back meanwhile was not there to be waived. Blocks.
+pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
+    assert_eq!(owner.heir_timeline(), Some(own.id()));
+    let mut next = owner.clone();
+    next.inherit();
+    waivers(&next.recent_line(own), &next, false).map(drop)
+}
+
+/// The list of the owner, which is the first of `line`. It is made if it is missing.
 fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers, Error> {
-    let [own, _, ..] = line else {
+    let [own, predecessor, ..] = line else {
         return Ok(Waivers::default());
     };
     if let Some(waivers) = Waivers::of(own)? {
         return Ok(waivers);
     }
-    let inherited = Waivers::inherited(line);
-    let mut waivers = inherited.clone().unwrap_or_default();
-    for (child, former) in line.iter().zip(&line[1..]) {
+    let is_first_list = matches!(Waivers::of(predecessor), Ok(None));
+    let seen = match (!owner.is_presumed).then(|| seen_records(own)) {
+        // Both objects may be in cold storage by now.
+        Some(read) if has_looked => read.unwrap_or_default(),
+        read => read.transpose()?.flatten(),
+    };
+    Waivers::renew(line, |waivers, child, former| {
         let is_own = child.id() == own.id();
-        // An earlier release has made no list at the child's first look.
-        let is_unlisted = has_looked || !is_own && inherited.is_none();
+        // An earlier release has made no list for the child.
+        let is_unlisted = has_looked || !is_own && is_first_list;
         // A former owner's records may be in cold storage.
         let is_chosen = || RestorePoint::may_have_chosen(child).unwrap_or(false);
         if !owner.is_presumed || is_unlisted && is_chosen() {
-            waivers.accept(child, former);
+            waivers.accept(child, former, seen.as_ref())?;
         } else if (is_own || is_unlisted) && child.parent().is_ok_and(|it| it.is_some()) {
             // A forced start waits for no record, and keeps the standby.
-            waivers.add_records_of(former);
+            waivers.add_records_of(former)?;
         }
-    }
-    waivers.write(line)?;
-    Ok(waivers)
+        Ok(())
+    })
+}
+
+/// What the operator's restore of `own` has found.
+fn seen_records(own: &Timeline) -> Result<Option<SeenRecords>, Error> {
+    let listing = RestorePoint::of(own)?.and_then(|it| it.listing);
+    listing.map_or(Ok(None), |it| SeenRecords::of(own.storage(), &it))
 }
 
 /// A former owner that has objects which its successors did not see. A cluster that was replaced
@@ -91,12 +109,12 @@ fn late_former(
     };
     let mut seen = predecessor.outlived().unwrap_or_default();
     seen.extend(own.outlived()?);
-    let restored = match (owner.is_presumed, own.parent()?) {
-        (false, _) => None,
-        (true, None) => own.source()?.map(|it| it.parent),
+    let restored = match owner.is_presumed.then(|| own.parent()).transpose()? {
+        None => None,
+        Some(None) => own.source()?.map(|it| it.parent),
         // The objects of a corrupt writer may reach beyond the true history.
-        (true, Some(_)) if predecessor.is_distrusted()? => None,
-        (true, parent) => parent,
+        Some(Some(_)) if predecessor.is_distrusted()? => None,
+        Some(parent) => parent,
     };
     for (child, former) in line.iter().zip(&line[1..]) {
         let restored = restored.as_ref().filter(|it| it.timeline == former.id());
@@ -104,7 +122,7 @@ fn late_former(
             .max(restored.map(|it| it.position()))
             .max(chosen.and_then(|it| it.seen_end(former)));
         let known = known.filter(|_| !waivers.has_writes_of(former));
-        if waivers.lacks_record_of(former)
+        if waivers.lacks_record_of(former)?
             || known.map_or(Ok(false), |known| has_grown(former, child, known))?
         {
             return Ok(Some(former.id().to_owned()));

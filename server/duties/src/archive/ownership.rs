@@ -306,6 +306,16 @@ pub(super) fn announce(
     if recorded.as_ref() != Some(&owner) {
         replace(&**storage, recorded.as_ref(), &owner)?;
     }
+    if owner.heir_timeline() == Some(timeline.id())
+        && let Err(error) = latecomers::list_early(timeline, &owner)
+    {
+        // A former owner's folder must not keep this cluster from being backed up.
+        let error = worker.archive.count_failure(&error.into());
+        tracing::warn!(
+            error,
+            "cannot record what the former owners have; it is retried"
+        );
+    }
     Ok(())
 }
 

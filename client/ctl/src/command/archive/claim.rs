@@ -4,7 +4,7 @@
 //! objects that are copied back later. Only the restore at which the operator chose the point can
 //! tell that. Those of the other members repeat the choice, and may see more.
 
-use quoin_archive::{Error, Heir, Listing, Owner, RestorePoint, Storage};
+use quoin_archive::{Error, Heir, Listing, Owner, RestorePoint, SeenRecords, Storage};
 use quoin_offline::archive::{Catalog, Role, bequeath};
 
 use crate::failure::Failure;
@@ -17,17 +17,27 @@ pub(super) struct Claim<'a> {
     pub(super) member_id: u64,
     /// `--to` has the form that another restore prints.
     pub(super) is_repeated: bool,
-    /// When this restore listed the archive, in milliseconds since 1970.
-    pub(super) time: i64,
+    /// Found just before `catalogs`, so the operator has had the warning about each.
+    pub(super) seen: SeenRecords,
     pub(super) catalogs: &'a [Catalog],
+}
+
+/// Blocks.
+pub(super) fn find_records(source: &Source) -> Result<SeenRecords, Failure> {
+    let time = chrono::Utc::now().timestamp_millis();
+    SeenRecords::find(&source.storage()?, time).map_err(|error| failure(&error))
 }
 
 impl Claim<'_> {
     /// Blocks.
-    pub(super) fn record(self, source: &Source) -> Result<(), Failure> {
+    pub(super) fn record(mut self, source: &Source) -> Result<(), Failure> {
         let storage = source.storage()?;
         let record = || {
             if let Some(listing) = self.new_listing(&*storage)? {
+                if self.is_repeated {
+                    self.seen.names.clear();
+                }
+                self.seen.write(&*storage)?;
                 let (parent, listing) = (self.heir.parent.clone(), Some(listing));
                 RestorePoint { parent, listing }.write(&*storage)?;
             }
@@ -44,7 +54,7 @@ impl Claim<'_> {
 
     /// `None` if the recorded listing stands. Warns of the writes that the restore leaves out.
     fn new_listing(&self, storage: &dyn Storage) -> Result<Option<Listing>, Error> {
-        let (heir, time) = (&self.heir, self.time);
+        let (heir, time) = (&self.heir, self.seen.time);
         let (parent, owner) = (&heir.parent, Owner::read(storage)?.unwrap_or_default());
         let restored = self.catalogs.iter().find(|it| it.id() == parent.timeline);
         let end = restored.map_or(parent.revision, |it| it.end().revision);
@@ -66,13 +76,19 @@ impl Claim<'_> {
             return Ok(Some(Listing { time, ends }));
         }
         let is_later = |it: &Catalog| it.id() != parent.timeline && it.role >= Role::Owner;
-        if parent.revision < end || self.catalogs.iter().any(is_later) {
-            crate::complain(
-                "Warning: the archive has later writes. That is expected if this member joins a \
+        let has_later_writes = parent.revision < end || self.catalogs.iter().any(is_later);
+        let has_records = restored.is_some_and(|it| it.has_standby || it.is_superseded);
+        if has_later_writes || has_records {
+            let objects = match has_later_writes {
+                true => "later writes",
+                false => "records of a standby",
+            };
+            crate::complain(&format!(
+                "Warning: the archive has {objects}. That is expected if this member joins a \
                  restored cluster that runs already. Otherwise they may have been copied back \
                  since a restore printed this --to, and the new cluster reports them until you \
-                 confirm it with `quoinctl archive take-over`.",
-            );
+                 confirm it with `quoinctl archive take-over`."
+            ));
         }
         let ends = [(parent.timeline.clone(), parent.position())].into();
         Ok(Some(Listing { time, ends }))

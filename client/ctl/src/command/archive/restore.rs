@@ -4,7 +4,7 @@ use quoin_archive::{Heir, Owner, Parent, Timeline};
 use quoin_offline::archive::{Catalog, Target};
 use quoin_offline::{Founder, NewDirectory};
 
-use super::claim::Claim;
+use super::claim::{Claim, find_records};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::files::{aside, failure, new_member};
 use crate::flags::Flags;
@@ -32,7 +32,8 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             .work_directory
             .get_or_insert_with(|| founder.data_directory().to_owned())
             .clone();
-        let (time, catalogs) = (chrono::Utc::now().timestamp_millis(), source.catalogs()?);
+        let seen = takes_over.then(|| find_records(&source)).transpose()?;
+        let catalogs = source.catalogs()?;
         let catalog = source.choose(&catalogs, target)?;
         let (point, mut file) = Point::read(&source, &catalog, target, |past, told| {
             let (id, to) = (catalog.timeline.id(), position_text(past.position()));
@@ -60,12 +61,12 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             origin: Some(origin),
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
-        if takes_over {
+        if let Some(seen) = seen {
             let claim = Claim {
                 heir,
                 member_id: founder.member_id(),
                 is_repeated: matches!(target, Target::Position(_)),
-                time,
+                seen,
                 catalogs: &catalogs,
             };
             claim.record(&source)?;
