@@ -44,7 +44,7 @@ pub(crate) fn promotion(local: &Local) -> Option<u64> {
     read(local, Note::Promotion).filter(|_| mark.is_promoted && !mark.follows())
 }
 
-/// Gives this cluster's promotion its id.
+/// Gives this cluster's promotion its id, or the next one while it follows.
 pub(crate) async fn name_promotion(local: &Local) -> Result<()> {
     let id = rand::random_range(1..=u64::MAX);
     Note::Promotion.write(local, &id.to_string()).await

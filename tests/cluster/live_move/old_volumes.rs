@@ -5,7 +5,8 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
 use super::promotion::{pair_with_archive, restore_despite};
-use super::split_brain::{copy_volume, return_on_copy, standby_of, switched, twin_of};
+use super::split_brain::{copy_stopped_volume, copy_volume, return_on_copy};
+use super::split_brain::{standby_of, switched, twin_of};
 use super::support::{assert_same, ctl, eventually, follow, force, problem, restart};
 use crate::managed::{lose_disk, wait_archived};
 use crate::support::{get, put};
@@ -167,5 +168,26 @@ async fn a_promotion_that_a_follower_has_heard_does_not_depose_its_later_restore
     restore_despite(&mut first, archive.path(), "had a standby").await;
     third.start_all().unwrap();
     problem(&third, "if it has replaced this one").await;
+    put(&first, 0, "k", "still open").await;
+}
+
+#[tokio::test]
+async fn a_volume_that_is_copied_right_after_a_promotion_has_the_same_promotion() {
+    let mut first = Cluster::start(Options::new(1)).await.unwrap();
+    let mut second = standby_of(&first).await;
+    first.kill_all().unwrap();
+    force(&second, Verb::Promote).await;
+    second.kill_all().unwrap();
+    copy_stopped_volume(&second);
+    second.start_all().unwrap();
+    first.start_all().unwrap();
+    moving::wait_phase(&first, MovePhase::Deposed)
+        .await
+        .unwrap();
+    second.kill_all().unwrap();
+    force(&first, Verb::Abort).await;
+    restart(&mut first, &[]).await;
+    return_on_copy(&mut second);
+    problem(&first, RIVAL).await;
     put(&first, 0, "k", "still open").await;
 }

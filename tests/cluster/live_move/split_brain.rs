@@ -36,7 +36,7 @@ pub(super) async fn twin_of(original: &mut Cluster, options: Options) -> Cluster
     twin
 }
 
-fn copy_stopped_volume(cluster: &Cluster) {
+pub(super) fn copy_stopped_volume(cluster: &Cluster) {
     let data = &cluster.member(0).unwrap().data;
     let copied = Command::new("cp")
         .arg("-a")

@@ -14,7 +14,7 @@ use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Figures, step};
 use crate::outbound::{closing, last_shared};
 use crate::source::{Link, Prefer, path};
-use crate::{notes::Note, release, rival};
+use crate::{notes::Note, release, rival, writer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,8 +52,8 @@ impl Verb {
         let is_source_answering = !problem.is_empty() && self.is_source_answering().await;
         if is_source_answering {
             let text = format!(
-                "a cluster answers in the source's place, and may have reused earlier revisions, \
-                 so save its snapshot; the problem is: {problem}"
+                "a cluster answers in the source's place, or at least accepts connections, and \
+                 may have reused earlier revisions, so save its snapshot; the problem is: {problem}"
             );
             self.note(Kind::Warning, text);
         }
@@ -79,6 +79,10 @@ impl Verb {
             }
             Note::Drill.set(&local, local.link.is_none()).await?;
             release::note_undeposed(&local).await?;
+            // Each start from a copy of the volume would otherwise pass for a new promotion.
+            if local.link.is_some() && !local.mark().is_of_etcd() {
+                writer::name_promotion(&local).await?;
+            }
             local.commit(MoveStep::Promote(bump)).await?;
             if differs && local.mark().is_of_etcd() {
                 // The guard compares only the last revision that the two seem to share.
