@@ -182,7 +182,7 @@ fn choose<'a>(
             Ok(None)
         };
     };
-    waiting.report(format!("reading {first}"));
+    waiting.report_attempt(format!("reading {first}"));
     let found = find(config, &applicant.seen).map_err(|(url, error)| failure(url, &error))?;
     if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
         let url = Vec::from_iter(archives(config).map(|(url, _)| url.to_string())).join(" or ");
