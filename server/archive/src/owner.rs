@@ -21,8 +21,6 @@ pub(crate) const CLAIMANT_NAME: &str = "claimant.json";
 
 /// Older timelines count as copies, and need `--timeline`.
 const LINE_MAX: usize = 1000;
-/// The last former owners in which the owner looks for late objects.
-const FORMERS_MAX: usize = 4;
 
 /// The content of `owner.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +132,9 @@ impl Parent {
 }
 
 impl Owner {
+    /// The last former owners in which the owner looks for late objects.
+    pub const FORMERS_MAX: usize = 4;
+
     /// `None` if the object is missing or damaged, as in an archive of a release before 0.8.0.
     ///
     /// # Errors
@@ -186,7 +187,7 @@ impl Owner {
     /// The present owner `own`, and then the last former ones, newest first.
     pub fn recent_line(&self, own: &Timeline) -> Vec<Timeline> {
         assert_eq!(self.timeline(), Some(own.id()));
-        let ids = self.line.iter().rev().take(1 + FORMERS_MAX);
+        let ids = self.line.iter().rev().take(1 + Self::FORMERS_MAX);
         ids.map(|id| own.sibling(id)).collect()
     }
 

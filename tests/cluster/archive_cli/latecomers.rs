@@ -1,7 +1,7 @@
 //! Objects that are copied back only after the archive has changed its owner more than once, or
 //! while a clock was wrong.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::Path, path::PathBuf};
 
 use quoin_archive::{Owner, Timeline};
 use quoin_tests::{cluster::Options, wait};
@@ -54,6 +54,26 @@ impl Site {
         line
     }
 
+    /// Archives a write, stops the cluster, and leaves the folder as it was before that write. The
+    /// rest is in `whole`.
+    async fn hold_back_a_write(&mut self) -> PathBuf {
+        self.cluster.terminate(0).await.unwrap();
+        let folder = self.first_folder();
+        copy(&folder, &self.path("early"));
+        start_and_write(&mut self.cluster, "late").await;
+        self.cluster.kill_all().unwrap();
+        fs::rename(&folder, self.path("whole")).unwrap();
+        fs::rename(self.path("early"), &folder).unwrap();
+        folder
+    }
+
+    /// Copies `parts` of the timeline back. Like `cp -n`, this keeps the stale head.
+    fn copy_back(&self, folder: &Path, parts: &[&str]) {
+        for part in parts {
+            copy(&self.path("whole").join(part), &folder.join(part));
+        }
+    }
+
     fn first_folder(&self) -> PathBuf {
         self.head().with_file_name("")
     }
@@ -66,13 +86,7 @@ async fn a_clock_that_was_behind_at_a_restore_hides_no_late_segments() {
         let mut site = Site::start(Options::new(1).interposed().flags([MANAGED])).await;
         site.write(&["put who early"]).await;
         site.wait_line(1).await;
-        site.cluster.terminate(0).await.unwrap();
-        let folder = site.first_folder();
-        copy(&folder, &site.path("early"));
-        start_and_write(&mut site.cluster, "late").await;
-        site.cluster.kill_all().unwrap();
-        fs::rename(&folder, site.path("whole")).unwrap();
-        fs::rename(site.path("early"), &folder).unwrap();
+        let folder = site.hold_back_a_write().await;
 
         shift_clock(&site, -10);
         for (place, event) in events.iter().enumerate() {
@@ -224,4 +238,80 @@ async fn an_owner_that_an_operator_has_passed_over_may_write_on() {
     });
     outlived.await.unwrap();
     wait_gauge(&heir, "owner", |it| it == 1).await;
+}
+
+#[tokio::test]
+async fn a_restore_accepts_what_came_late_for_its_timeline_only_if_that_is_named() {
+    for (is_record, is_named) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut site = production().await;
+        let folder = site.hold_back_a_write().await;
+        site.suffer(Event::Loss, 2).await;
+        let own = site.wait_line(2).await.remove(1);
+        site.cluster.kill_all().unwrap();
+        match is_record {
+            true => fs::write(folder.join("standby.json"), "true").unwrap(),
+            false => site.copy_back(&folder, &["changes", "epochs"]),
+        }
+        let mut flags = format!("{BUMP} --take-over");
+        if is_named {
+            flags += &format!(" --timeline={own}");
+        }
+        let said = site.restore(&flags).await;
+        assert!(said.contains("has never seen"), "{said}");
+        assert_eq!(said.contains("you have accepted"), is_named, "{said}");
+        if !is_named {
+            let roles = ["rival", "former owner", "rival"];
+            let own = site.wait_roles(&roles).await.remove(2);
+            site.run(&format!("archive take-over archive --timeline={own}"), 0);
+        }
+        site.wait_line(3).await;
+    }
+}
+
+#[tokio::test]
+async fn an_owner_that_was_lost_before_its_first_look_hides_no_late_segments() {
+    let mut site = production().await;
+    let folder = site.hold_back_a_write().await;
+    site.suffer(Event::Loss, 2).await;
+    let own = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    fs::remove_file(site.path(&format!("archive/{own}/outlived.json"))).unwrap();
+    // The record of their epoch is still on its way.
+    site.copy_back(&folder, &["changes"]);
+    site.lose_disk();
+    site.wait_roles(&["rival", "former owner", "rival"]).await;
+}
+
+/// A cluster has started empty and is stopped, and production's timeline has come back since.
+async fn stopped_beside_production() -> Site {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::create_dir(site.path("archive")).unwrap();
+    site.lose_disk();
+    site.cluster.wait_ready().await.unwrap();
+    site.write(&["put who empty"; 3]).await;
+    site.wait_line(1).await;
+    site.cluster.terminate(0).await.unwrap();
+    let owner = fs::read(site.path("archive/owner.json")).unwrap();
+    copy(&site.path("whole"), &site.path("archive"));
+    fs::write(site.path("archive/owner.json"), owner).unwrap();
+    site
+}
+
+#[tokio::test]
+async fn a_restore_of_a_revision_reports_a_timeline_that_its_cluster_has_never_seen() {
+    let mut site = stopped_beside_production().await;
+    let said = site.restore(&format!("--to=4 {BUMP} --take-over")).await;
+    assert!(said.contains("has never seen"), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn a_forced_start_reports_a_timeline_that_came_back_while_it_was_stopped() {
+    let mut site = stopped_beside_production().await;
+    let flags = ["--force-new-cluster", "--manage-membership=false"];
+    site.cluster.set_flags(0, &flags).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("an older timeline has appeared").await;
 }

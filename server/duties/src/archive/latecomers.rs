@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use quoin_archive::{Error, Owner, RestorePoint, SeenRecords, Storage, Timeline, Waivers};
-use quoin_offline::archive::Catalog;
+use quoin_offline::archive::{Catalog, Fault};
 use quoin_store::mvcc::change_set::Position;
 
 /// Makes the other timelines copies, and returns those that have moved. A latecomer contests the
@@ -17,9 +17,12 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
-    // An operator who has named or forced the owner has preferred it to the timelines there.
-    let may_be_late = has_looked || owner.is_presumed && own.parent()?.is_none();
     let line = owner.recent_line(own);
+    // An operator who has named the owner has preferred it to the timelines there.
+    let may_be_late = has_looked || owner.is_presumed;
+    // A forced start reports what its parent would have, and not a drill during the outage.
+    let is_forced = !has_looked && owner.is_presumed && own.parent()?.is_some();
+    let witness = line.get(usize::from(is_forced)).unwrap_or(own);
     let chosen = match (!owner.is_presumed).then(|| RestorePoint::of(own)) {
         // The first look records all that it does not report, so it must know the listing.
         Some(read) if !has_looked => read?,
@@ -34,7 +37,7 @@ pub(super) fn outlive(
             late = late_former(&line, owner, &waivers, chosen)?;
         }
         let may_be_late = may_be_late || has_operator_missed(other, chosen)?;
-        let is_late = may_be_late && is_unknown_predecessor(storage, other, own, owner)?;
+        let is_late = may_be_late && is_unknown_predecessor(storage, other, witness, owner)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
         }
@@ -109,18 +112,17 @@ fn late_former(
     };
     let mut seen = predecessor.outlived().unwrap_or_default();
     seen.extend(own.outlived()?);
-    let restored = match owner.is_presumed.then(|| own.parent()).transpose()? {
-        None => None,
-        Some(None) => own.source()?.map(|it| it.parent),
-        // The objects of a corrupt writer may reach beyond the true history.
-        Some(Some(_)) if predecessor.is_distrusted()? => None,
-        Some(parent) => parent,
-    };
     for (child, former) in line.iter().zip(&line[1..]) {
-        let restored = restored.as_ref().filter(|it| it.timeline == former.id());
-        let known = (seen.get(former.id()).copied())
-            .max(restored.map(|it| it.position()))
-            .max(chosen.and_then(|it| it.seen_end(former)));
+        let mut known =
+            (seen.get(former.id()).copied()).max(chosen.and_then(|it| it.seen_end(former)));
+        // A child that was lost before its first look has outlived nothing.
+        if known.is_none() && owner.is_presumed {
+            known = match restored_from(child, former) {
+                // A former owner's records may be in cold storage.
+                read if child.id() != own.id() => read.unwrap_or_default(),
+                read => read?,
+            };
+        }
         let known = known.filter(|_| !waivers.has_writes_of(former));
         if waivers.lacks_record_of(former)?
             || known.map_or(Ok(false), |known| has_grown(former, child, known))?
@@ -129,6 +131,18 @@ fn late_former(
         }
     }
     Ok(None)
+}
+
+/// The position of `former` with which `child` began, if later ones would be lost writes.
+fn restored_from(child: &Timeline, former: &Timeline) -> Result<Option<Position>, Error> {
+    let parent = match child.parent()? {
+        None => child.source()?.map(|it| it.parent),
+        // The objects of a corrupt writer may reach beyond the true history.
+        Some(_) if former.is_distrusted()? => None,
+        parent => parent,
+    };
+    let parent = parent.filter(|it| it.timeline == former.id());
+    Ok(parent.map(|it| it.position()))
 }
 
 /// Whether `other` has objects that an operator could not see when the point was `chosen`.
@@ -149,7 +163,11 @@ fn has_grown(former: &Timeline, child: &Timeline, known: Position) -> Result<boo
         .filter(|it| it.timeline == former.id())
         .map(|it| it.position());
     // The catalog leaves out a clone's objects.
-    Ok(Catalog::read(former.clone())?.end() > known.max(shared.unwrap_or_default()))
+    let catalog = Catalog::read(former.clone())?;
+    // A copy in the order of the names brings segments before the record of their epoch.
+    let is_unrecorded = |it: &Fault| matches!(it, Fault::NoHead(_)) && catalog.head.is_some();
+    Ok(catalog.end() > known.max(shared.unwrap_or_default())
+        || catalog.faults().iter().any(is_unrecorded))
 }
 
 /// Whether `other` ran before `own`, and no owner has known of it.

@@ -4,9 +4,12 @@
 //! objects that are copied back later. Only the restore at which the operator chose the point can
 //! tell that. Those of the other members repeat the choice, and may see more.
 
-use quoin_archive::{Error, Heir, Listing, Owner, RestorePoint, SeenRecords, Storage};
-use quoin_offline::archive::{Catalog, Role, bequeath};
+use std::sync::Arc;
 
+use quoin_archive::{Error, Heir, Listing, Owner, RestorePoint, SeenRecords, Storage};
+use quoin_offline::archive::{Catalog, Role, bequeath, owner_of};
+
+use super::late_objects;
 use crate::failure::Failure;
 use crate::files::failure;
 use crate::past::archive::source::Source;
@@ -17,7 +20,7 @@ pub(super) struct Claim<'a> {
     pub(super) member_id: u64,
     /// `--to` has the form that another restore prints.
     pub(super) is_repeated: bool,
-    /// Found just before `catalogs`, so the operator has had the warning about each.
+    /// Found just before `catalogs`, from which the warnings come.
     pub(super) seen: SeenRecords,
     pub(super) catalogs: &'a [Catalog],
 }
@@ -33,10 +36,7 @@ impl Claim<'_> {
     pub(super) fn record(mut self, source: &Source) -> Result<(), Failure> {
         let storage = source.storage()?;
         let record = || {
-            if let Some(listing) = self.new_listing(&*storage)? {
-                if self.is_repeated {
-                    self.seen.names.clear();
-                }
+            if let Some(listing) = self.new_listing(&storage, source.timeline.is_some())? {
                 self.seen.write(&*storage)?;
                 let (parent, listing) = (self.heir.parent.clone(), Some(listing));
                 RestorePoint { parent, listing }.write(&*storage)?;
@@ -53,8 +53,13 @@ impl Claim<'_> {
     }
 
     /// `None` if the recorded listing stands. Warns of the writes that the restore leaves out.
-    fn new_listing(&self, storage: &dyn Storage) -> Result<Option<Listing>, Error> {
-        let (heir, time) = (&self.heir, self.seen.time);
+    /// `is_named` if the operator has named the timeline.
+    fn new_listing(
+        &mut self,
+        archive: &Arc<dyn Storage>,
+        is_named: bool,
+    ) -> Result<Option<Listing>, Error> {
+        let (heir, time, storage) = (&self.heir, self.seen.time, &**archive);
         let (parent, owner) = (&heir.parent, Owner::read(storage)?.unwrap_or_default());
         let restored = self.catalogs.iter().find(|it| it.id() == parent.timeline);
         let end = restored.map_or(parent.revision, |it| it.end().revision);
@@ -72,7 +77,15 @@ impl Claim<'_> {
         }
         if !self.is_repeated {
             let ends = self.catalogs.iter().map(|it| (it.id().into(), it.end()));
-            let ends = ends.collect();
+            let mut ends = ends.collect();
+            if let Some(restored) = restored {
+                for late in late_objects::find(restored, self.catalogs, &owner_of(archive)?)? {
+                    late.warn(restored, is_named);
+                    if !is_named {
+                        late.leave_out(&mut ends, &mut self.seen);
+                    }
+                }
+            }
             return Ok(Some(Listing { time, ends }));
         }
         let is_later = |it: &Catalog| it.id() != parent.timeline && it.role >= Role::Owner;
@@ -90,6 +103,7 @@ impl Claim<'_> {
                  confirm it with `quoinctl archive take-over`."
             ));
         }
+        self.seen.names.clear();
         let ends = [(parent.timeline.clone(), parent.position())].into();
         Ok(Some(Listing { time, ends }))
     }

@@ -4,6 +4,7 @@
 
 mod claim;
 mod extract;
+mod late_objects;
 mod list;
 mod restore;
 mod take_over;
