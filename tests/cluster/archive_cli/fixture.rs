@@ -7,6 +7,7 @@ use quoin_tests::{http, wait};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::ownership::BUMP;
 use crate::client_tls::{command, finish};
 use crate::support::revision;
 
@@ -130,6 +131,15 @@ impl Site {
         self.cluster.wait_ready().await.unwrap();
         self.wait_archived().await;
         output + &errors
+    }
+
+    /// Restores the archive with `--take-over` for other hosts, which are not managed or started.
+    pub(super) fn claim(&self, flags: &str) -> Cluster {
+        let heir = self.prepare_other(&[]);
+        let member = heir.founding_flags(0).unwrap().join(" ");
+        let line = format!("snapshot restore archive {member} {BUMP} --take-over {flags}");
+        self.run(line.trim_end(), 0);
+        heir
     }
 
     /// Returns stdout and stderr of a command that must end with `status`.

@@ -315,3 +315,22 @@ async fn a_forced_start_reports_a_timeline_that_came_back_while_it_was_stopped()
     site.cluster.start_all().unwrap();
     site.wait_logged("an older timeline has appeared").await;
 }
+
+#[tokio::test]
+async fn a_restore_of_a_timeline_that_never_was_the_owner_reports_what_its_past_lacks() {
+    for is_first_an_owner in [true, false] {
+        let mut site = production().await;
+        let folder = site.hold_back_a_write().await;
+        match is_first_an_owner {
+            true => site.suffer(Event::Loss, 2).await,
+            false => drop(site.restore(BUMP).await),
+        }
+        site.restore(BUMP).await;
+        site.write(&["put who guest"]).await;
+        site.cluster.kill_all().unwrap();
+        site.copy_back(&folder, &["changes", "epochs"]);
+        let said = site.restore(&format!("{BUMP} --take-over")).await;
+        assert!(said.contains("has never seen"), "{said}");
+        site.wait_logged("an older timeline has appeared").await;
+    }
+}

@@ -21,15 +21,6 @@ impl Site {
         Cluster::prepare(Options::new(1).flags(&self.flags).flags(flags)).unwrap()
     }
 
-    /// Restores the archive with `--take-over` for other hosts, which are not managed or started.
-    pub(super) fn claim(&self, flags: &str) -> Cluster {
-        let heir = self.prepare_other(&[]);
-        let member = heir.founding_flags(0).unwrap().join(" ");
-        let line = format!("snapshot restore archive {member} {BUMP} --take-over {flags}");
-        self.run(line.trim_end(), 0);
-        heir
-    }
-
     /// Waits until the timelines have these roles, and returns their ids.
     pub(super) async fn wait_roles(&self, roles: &[&str]) -> Vec<String> {
         let listed = wait::until("the roles", wait::DEADLINE, async || {

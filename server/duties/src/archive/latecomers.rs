@@ -107,15 +107,16 @@ fn late_former(
     waivers: &Waivers,
     chosen: Option<&RestorePoint>,
 ) -> Result<Option<String>, Error> {
-    let [own, predecessor, ..] = line else {
+    let [own, _, ..] = line else {
         return Ok(None);
     };
-    let mut seen = predecessor.outlived().unwrap_or_default();
+    // A predecessor that was lost before its first look has outlived nothing.
+    let mut earlier = line[1..].iter().map(|it| it.outlived().unwrap_or_default());
+    let mut seen = earlier.find(|it| !it.is_empty()).unwrap_or_default();
     seen.extend(own.outlived()?);
     for (child, former) in line.iter().zip(&line[1..]) {
         let mut known =
             (seen.get(former.id()).copied()).max(chosen.and_then(|it| it.seen_end(former)));
-        // A child that was lost before its first look has outlived nothing.
         if known.is_none() && owner.is_presumed {
             known = match restored_from(child, former) {
                 // A former owner's records may be in cold storage.

@@ -3,7 +3,7 @@
 //! That cluster would have reported it. An operator who names no timeline does not accept the loss,
 //! so the restored cluster must report it instead.
 
-use quoin_archive::{Error, Outlived, Owner, SeenRecords, Waivers};
+use quoin_archive::{Error, Outlived, Owner, Parent, SeenRecords, Waivers};
 use quoin_offline::archive::{Catalog, Position, Role};
 
 /// Objects of `timeline` that the restored timeline's cluster has never seen.
@@ -26,38 +26,55 @@ pub(super) fn find<'a>(
     // The new owner looks no further back.
     let watched = &line[line.len().saturating_sub(Owner::FORMERS_MAX)..];
     let place = watched.iter().position(|id| *id == restored.id());
-    let formers = &watched[..place.unwrap_or(0)];
-    let outlived = restored.timeline.outlived()?;
-    // A list that cannot be read, as in cold storage, is not inherited.
-    let waivers = Waivers::of(&restored.timeline).unwrap_or_default();
+    let find = |id: &&str| catalogs.iter().find(|it| it.id() == *id);
+    let past = Vec::from_iter(
+        watched[..place.map_or(0, |it| it + 1)]
+            .iter()
+            .filter_map(find),
+    );
+    // An ancestor that never was the owner links the restored timeline to one that was.
+    let parent = |it: &&Catalog| find(&it.parent.as_ref()?.timeline.as_str());
+    let ancestors = std::iter::successors(Some(restored), parent).take(catalogs.len());
+    let links =
+        Vec::from_iter(ancestors.take_while(|it| !owner.line.iter().any(|id| id == it.id())));
     let mut late = Vec::new();
-    for catalog in catalogs {
-        let (id, timeline) = (catalog.id(), &catalog.timeline);
-        let parent = restored.parent.as_ref().filter(|it| it.timeline == id);
-        let known = (outlived.get(id).copied()).max(parent.map(|it| it.position()));
-        let mut add = |after| {
-            late.push(Late {
-                timeline: catalog,
-                after,
-            });
-        };
-        if formers.contains(&id) {
-            let is_waived = (waivers.as_ref()).is_some_and(|it| it.has_writes_of(timeline));
-            if !is_waived && known.is_some_and(|it| it < catalog.end()) {
-                add(known);
-            }
-            if (waivers.as_ref()).is_some_and(|it| it.lacks_record_of(timeline).unwrap_or(false)) {
-                add(None);
-            }
-        } else if catalog.role > Role::Owner
-            && known.is_none()
-            && !line.contains(&id)
-            && timeline.has_ended_before(&restored.timeline)?
+    for (place, &timeline) in past.iter().enumerate() {
+        let later = &past[place + 1..];
+        // A list that cannot be read, as in cold storage, is not inherited.
+        let list = |it: &&Catalog| Waivers::of(&it.timeline).unwrap_or_default();
+        let waivers = later.iter().rev().find_map(list);
+        let is_waived = (waivers.as_ref()).is_some_and(|it| it.has_writes_of(&timeline.timeline));
+        let after = known_end(timeline, &[later, &links].concat());
+        if !is_waived && after.is_some_and(|it| it < timeline.end()) {
+            late.push(Late { timeline, after });
+        }
+        if waivers.is_some_and(|it| it.lacks_record_of(&timeline.timeline).unwrap_or(false)) {
+            let after = None;
+            late.push(Late { timeline, after });
+        }
+    }
+    let is_rival = |it: &&Catalog| it.role > Role::Owner && !line.contains(&it.id());
+    for timeline in catalogs.iter().filter(is_rival) {
+        if known_end(timeline, &[&past[..], &links].concat()).is_none()
+            && timeline.timeline.has_ended_before(&restored.timeline)?
         {
-            add(Some(Position::default()));
+            let after = Some(Position::default());
+            late.push(Late { timeline, after });
         }
     }
     Ok(late)
+}
+
+/// How far any of the `later` timelines knew `other`. One that was never the owner, or was lost
+/// before its first look, knows only its parent. Blocks.
+fn known_end(other: &Catalog, later: &[&Catalog]) -> Option<Position> {
+    let known_to = |it: &&Catalog| {
+        // A former owner's records may be in cold storage.
+        let outlived = it.timeline.outlived().unwrap_or_default();
+        let parent = it.parent.as_ref().filter(|it| it.timeline == other.id());
+        (outlived.get(other.id()).copied()).max(parent.map(Parent::position))
+    };
+    later.iter().filter_map(known_to).max()
 }
 
 impl Late<'_> {
