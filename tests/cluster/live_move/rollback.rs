@@ -7,6 +7,7 @@ use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAct
 use quoin_proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, RequestOp, TxnRequest, request_op::Request,
 };
+use quoin_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use quoin_proto::quoinapipb::{MoveStatusResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
@@ -329,6 +330,37 @@ async fn a_clock_that_jumps_ahead_does_not_close_the_window() {
     // The leader looks at the window each second, so several times before this lease ends.
     let lease = grant(&quoin, 4);
     eventually(&quoin, &format!("lease timetolive {lease}"), "expired").await;
+    force(&quoin, Verb::Back).await;
+}
+
+#[tokio::test]
+async fn a_wrong_clock_that_no_majority_outvotes_does_not_close_the_window() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    let started = moving::start_follower(Options::new(3).interposed(), &etcd.urls()).await;
+    let mut quoin = started.unwrap();
+    force(&quoin, Verb::Cut).await;
+    eventually(&quoin, "move status", "at the present rate").await;
+    quoin.kill_all().unwrap();
+    let control = quoin.control(0).unwrap();
+    control.shift_clock(86_400_000_000_000).unwrap();
+    (0..2).for_each(|position| quoin.start_member(position).unwrap());
+    let leads = wait::until("the wrong clock's term", wait::DEADLINE, async || {
+        let client = |position| MaintenanceClient::new(quoin.channel(position).unwrap());
+        let status = client(0).status(StatusRequest {}).await;
+        let status = status.map_err(|it| it.to_string())?.into_inner();
+        let target_id = status.header.unwrap().member_id;
+        if status.leader == target_id {
+            return Ok(());
+        }
+        let moved = client(1).move_leader(MoveLeaderRequest { target_id }).await;
+        Err(format!("{moved:?}"))
+    });
+    leads.await.unwrap();
+    // The leader waits ten seconds for the third clock, and looks at the window each second.
+    let lease = grant(&quoin, 13);
+    eventually(&quoin, &format!("lease timetolive {lease}"), "expired").await;
+    quoin.start_member(2).unwrap();
+    eventually(&quoin, "move status", "at the present rate").await;
     force(&quoin, Verb::Back).await;
 }
 

@@ -160,6 +160,7 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
             Note::ReverseReplication.write(session, "").await?
         }
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
+        0 if !has_run_out_for_all(session) => {}
         0 => {
             tracing::warn!("--way-back has run out, so the way back to etcd closes");
             session.commit(closing(session, "")).await?;
@@ -173,6 +174,13 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
         _ => {}
     }
     Ok(())
+}
+
+/// After a restart of all members, the leader may have the only wrong clock and no majority to
+/// outvote it. The closing is final, so it waits for the nearest other clock too.
+fn has_run_out_for_all(session: &Session) -> bool {
+    let (now, ahead) = (session.clock.compared_now(), session.clock.offset().max(0));
+    now.is_some_and(|now| now.saturating_sub(ahead) >= session.mark().way_back_until)
 }
 
 /// Gives the rollback up rather than let its history stop this cluster's writes.
