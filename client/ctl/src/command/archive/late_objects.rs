@@ -54,9 +54,12 @@ pub(super) fn find<'a>(
         }
     }
     let is_rival = |it: &&Catalog| it.role > Role::Owner && !line.contains(&it.id());
+    // Only an owner reports an older timeline. A drill after its loss is none.
+    let last_owner = (past.iter()).rfind(|it| owner.line.iter().any(|id| id == it.id()));
+    let witness = &last_owner.unwrap_or(&restored).timeline;
     for timeline in catalogs.iter().filter(is_rival) {
         if known_end(timeline, &[&past[..], &links].concat()).is_none()
-            && timeline.timeline.has_ended_before(&restored.timeline)?
+            && timeline.timeline.has_ended_before(witness)?
         {
             let after = Some(Position::default());
             late.push(Late { timeline, after });
