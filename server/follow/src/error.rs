@@ -141,7 +141,10 @@ pub enum Error {
     AuthMismatch(String),
     #[error("timed out waiting for {0}")]
     TimedOut(&'static str),
-    #[error("the leader or the phase has changed; see `quoinctl move status`")]
+    #[error(
+        "the leader or the phase has changed, or the leader has lost its quorum for a moment; see \
+         `quoinctl move status`"
+    )]
     Superseded,
     #[error("ended by `quoinctl move {0}`")]
     EndedBy(&'static str),

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_base::error_chain::error_chain;
-use tokio::time::{Instant, sleep};
+use quoin_state::moving::MoveMark;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, STRANGER_ADVICE};
 use crate::likeness;
@@ -34,6 +35,10 @@ pub(crate) async fn run(local: &Local) {
             true => link.redial(local.needs_source()).await,
             false => Default::default(),
         };
+        let is_stranger = |it: &Error| matches!(it, Error::OtherCluster { .. });
+        if errors.iter().any(is_stranger) && !is_current(local, &mark).await {
+            continue;
+        }
         link.outliers.note_running(&members);
         // A member that fails now is asked again in the next round.
         join_all(members.iter().map(|it| likeness::check(local, it))).await;
@@ -78,4 +83,10 @@ pub(crate) async fn run(local: &Local) {
         *reported = problem;
         failed_at = (!errors.is_empty()).then(Instant::now);
     }
+}
+
+/// A member that replays its log passes through the marks of earlier sources.
+async fn is_current(local: &Local, mark: &MoveMark) -> bool {
+    let passed = timeout(local.proposer.timeout(), local.gate.pass()).await;
+    matches!(passed, Ok(Ok(_))) && local.mark().source == mark.source
 }
