@@ -76,6 +76,17 @@ impl Timeline {
         Ok(parent.filter(|parent| is_id(&parent.timeline)))
     }
 
+    /// The parent, or else that of the source.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn made_from(&self) -> Result<Option<Parent>, Error> {
+        match self.parent()? {
+            None => Ok(self.source()?.map(|it| it.parent)),
+            parent => Ok(parent),
+        }
+    }
+
     /// Records the parent.
     ///
     /// # Errors
@@ -164,8 +175,9 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn is_of_primary(&self) -> Result<bool, Error> {
-        let parent = self.parent()?.or(self.source()?.map(|it| it.parent));
-        let name = parent.map(|it| format!("{}/paired.json", it.timeline));
+        let name = self
+            .made_from()?
+            .map(|it| format!("{}/paired.json", it.timeline));
         name.map_or(Ok(false), |name| self.exists(&name))
     }
 

@@ -52,7 +52,7 @@ impl Timeline {
     }
 
     /// Another timeline of the same archive.
-    pub(crate) fn sibling(&self, id: &str) -> Self {
+    pub fn sibling(&self, id: &str) -> Self {
         Self::new(Arc::clone(&self.storage), id)
     }
 

@@ -86,11 +86,32 @@ impl Waivers {
         Ok(())
     }
 
-    /// Adds the records of a standby that `former` has now.
+    /// Adds what the beginning of the owner `child` implies, for want of its list. An earlier
+    /// release has made none, or it has not been copied back yet.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn add_records_of(&mut self, former: &Timeline) -> Result<(), Error> {
+    pub fn add_implied(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
+        // A former owner's records may be in cold storage.
+        match RestorePoint::may_have_chosen(child).unwrap_or(false) {
+            true => self.accept(child, former, None),
+            false => self.add_forced(child, former),
+        }
+    }
+
+    /// Adds what a forced start of `child` waives: it waits for no record, and keeps the standby.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn add_forced(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
+        match child.parent() {
+            Ok(Some(_)) => self.add_records_of(former),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the records of a standby that `former` has now.
+    fn add_records_of(&mut self, former: &Timeline) -> Result<(), Error> {
         self.0.extend(standby_records::present(former)?);
         Ok(())
     }

@@ -57,14 +57,18 @@ impl Site {
     /// Archives a write, stops the cluster, and leaves the folder as it was before that write. The
     /// rest is in `whole`.
     async fn hold_back_a_write(&mut self) -> PathBuf {
-        self.cluster.terminate(0).await.unwrap();
         let folder = self.first_folder();
-        copy(&folder, &self.path("early"));
+        self.hold_back_a_write_of(&folder).await;
+        folder
+    }
+
+    async fn hold_back_a_write_of(&mut self, folder: &Path) {
+        self.cluster.terminate(0).await.unwrap();
+        copy(folder, &self.path("early"));
         start_and_write(&mut self.cluster, "late").await;
         self.cluster.kill_all().unwrap();
-        fs::rename(&folder, self.path("whole")).unwrap();
-        fs::rename(self.path("early"), &folder).unwrap();
-        folder
+        fs::rename(folder, self.path("whole")).unwrap();
+        fs::rename(self.path("early"), folder).unwrap();
     }
 
     /// Copies `parts` of the timeline back. Like `cp -n`, this keeps the stale head.
@@ -284,7 +288,10 @@ async fn an_owner_that_was_lost_before_its_first_look_hides_no_late_segments() {
 
 /// A cluster has started empty and is stopped, and production's timeline has come back since.
 async fn stopped_beside_production() -> Site {
-    let mut site = production().await;
+    stopped_beside(production().await).await
+}
+
+async fn stopped_beside(mut site: Site) -> Site {
     site.cluster.kill_all().unwrap();
     fs::rename(site.path("archive"), site.path("whole")).unwrap();
     fs::create_dir(site.path("archive")).unwrap();
@@ -333,4 +340,88 @@ async fn a_restore_of_a_timeline_that_never_was_the_owner_reports_what_its_past_
         assert!(said.contains("has never seen"), "{said}");
         site.wait_logged("an older timeline has appeared").await;
     }
+}
+
+#[tokio::test]
+async fn a_restore_reports_an_unknown_owner_whose_clock_was_ahead() {
+    let mut site = Site::start(Options::new(1).interposed().flags([MANAGED])).await;
+    site.write(&["put who early"]).await;
+    site.wait_line(1).await;
+    let first = site.first_folder();
+    shift_clock(&site, 30);
+    site.suffer(Event::Loss, 2).await;
+    site.cluster.kill_all().unwrap();
+    shift_clock(&site, 0);
+    fs::remove_dir_all(first).unwrap();
+    let mut site = stopped_beside(site).await;
+    let said = site.restore(&format!("--to=4 {BUMP} --take-over")).await;
+    assert!(said.contains("has never seen"), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn what_an_earlier_heir_has_seen_of_a_timeline_is_late_for_a_restore_without_it() {
+    for arrives_before_start in [true, false] {
+        let mut site = production().await;
+        let folder = site.hold_back_a_write().await;
+        copy(&folder, &site.path("early"));
+        copy(&site.path("whole"), &folder);
+        site.suffer(Event::Loss, 2).await;
+        let first = site.wait_line(2).await.remove(0);
+        site.cluster.kill_all().unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+        fs::rename(site.path("early"), &folder).unwrap();
+
+        let mut heir = site.claim(&format!("--timeline={first}"));
+        if !arrives_before_start {
+            start_and_write(&mut heir, "heir").await;
+            wait_gauge(&heir, "owner", |it| it == 1).await;
+        }
+        copy(&site.path("whole"), &folder);
+        if arrives_before_start {
+            start_and_write(&mut heir, "heir").await;
+        }
+        site.wait_roles(&["rival", "former owner", "rival"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_accepts_no_record_because_a_list_is_missing_or_the_record_is_unreadable() {
+    for is_readable in [true, false] {
+        let mut site = production().await;
+        let folder = site.first_folder();
+        site.suffer(Event::Loss, 2).await;
+        let own = site.wait_line(2).await.remove(1);
+        site.cluster.kill_all().unwrap();
+        fs::write(folder.join("superseded.json"), "1").unwrap();
+        let (status, text) = if is_readable {
+            fs::remove_file(site.path(&format!("archive/{own}/waived.json"))).unwrap();
+            (0, "has a record of a standby")
+        } else {
+            // Reading a directory fails, also for root.
+            fs::create_dir(folder.join("followed.json")).unwrap();
+            (1, "followed.json")
+        };
+        let member = site.prepare_other(&[]);
+        let flags = member.founding_flags(0).unwrap().join(" ");
+        let line = format!("snapshot restore archive {flags} {BUMP} --take-over");
+        site.says(&line, status, text);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_reports_late_segments_of_an_ancestor_that_never_was_the_owner() {
+    let mut site = production().await;
+    site.restore(BUMP).await;
+    site.write(&["put who guest"]).await;
+    let guest = site.wait_roles(&["owner", "successor"]).await.remove(1);
+    let folder = site.path("archive").join(guest);
+    site.hold_back_a_write_of(&folder).await;
+    site.restore(BUMP).await;
+    site.write(&["put who heir"]).await;
+    site.cluster.kill_all().unwrap();
+    site.copy_back(&folder, &["changes", "epochs"]);
+    let said = site.restore(&format!("{BUMP} --take-over")).await;
+    assert!(said.contains("has never seen"), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
 }

@@ -157,7 +157,7 @@ async fn look(
             let moved = if is_owner(&owner) {
                 memory.lock().update(&mut owner, recorded.is_some());
                 let has_looked = worker.member.note::<Standing>(id).is_owner();
-                latecomers::outlive(storage, &timeline, &mut owner, has_looked)?
+                latecomers::outlive(&timeline, &mut owner, has_looked)?
             } else {
                 Vec::new()
             };

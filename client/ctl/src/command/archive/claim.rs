@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use quoin_archive::{Error, Heir, Listing, Owner, RestorePoint, SeenRecords, Storage};
-use quoin_offline::archive::{Catalog, Role, bequeath, owner_of};
+use quoin_offline::archive::{Catalog, Role, bequeath, latecomers_of, owner_of};
 
 use super::late_objects;
 use crate::failure::Failure;
@@ -79,11 +79,12 @@ impl Claim<'_> {
             let ends = self.catalogs.iter().map(|it| (it.id().into(), it.end()));
             let mut ends = ends.collect();
             if let Some(restored) = restored {
-                for late in late_objects::find(restored, self.catalogs, &owner_of(archive)?)? {
-                    late.warn(restored, is_named);
-                    if !is_named {
-                        late.leave_out(&mut ends, &mut self.seen);
-                    }
+                let found = owner_of(archive)
+                    .and_then(|owner| latecomers_of(restored, self.catalogs, owner));
+                // An operator who names the timeline needs neither `owner.json` nor the others.
+                let found = found.or_else(|error| is_named.then(Vec::new).ok_or(error))?;
+                for late in found {
+                    late_objects::settle(late, restored.id(), is_named, &mut ends, &mut self.seen);
                 }
             }
             return Ok(Some(Listing { time, ends }));

@@ -1,0 +1,226 @@
+//! Finds objects that were copied back into an archive after a later owner had begun without them.
+//!
+//! The owner's leader asks at each look. An operator's restore asks in the name of the restored
+//! timeline, whose cluster was stopped when the objects came.
+
+use quoin_archive::{Error, Outlived, Owner, RestorePoint, Timeline, Waivers};
+use quoin_store::mvcc::change_set::Position;
+
+use super::{catalog::Catalog, descent::ancestors, error::Fault, role::Role};
+
+/// Objects that no later owner has seen, and that no operator has given up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Latecomer {
+    /// The id of the timeline that has them.
+    pub timeline: String,
+    /// What they are.
+    pub objects: LateObjects,
+}
+
+/// The kinds of objects that show a later owner to lack writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LateObjects {
+    /// Bases or segments.
+    Writes {
+        /// The end of the timeline as its successors knew it.
+        after: Position,
+        /// The end of the last object.
+        end: Position,
+    },
+    /// A record for whose deletion an unattended restore would have waited.
+    StandbyRecord,
+}
+
+/// A timeline and those that came before it.
+#[derive(Debug)]
+pub struct Succession<'a> {
+    /// Newest first. The records of all but the first may be in cold storage.
+    pub line: &'a [Timeline],
+    /// The archive's record.
+    pub owner: &'a Owner,
+    /// The list of the first timeline, if the caller has read it.
+    pub waivers: Option<&'a Waivers>,
+    /// What the operator who restored the first timeline has seen.
+    pub chosen: Option<&'a RestorePoint>,
+}
+
+impl Succession<'_> {
+    /// The late objects of the earlier timelines, newest first. A cluster that was replaced and
+    /// still takes writes counts too: no clock can tell its objects from late ones. Blocks.
+    ///
+    /// # Errors
+    /// The storage failed, or a format is a later one.
+    pub fn latecomers(&self) -> Result<Vec<Latecomer>, Error> {
+        let (mut listed, mut late) = (self.waivers.cloned(), Vec::new());
+        let mut seen = Vec::<Outlived>::new();
+        for (place, [child, former]) in self.line.array_windows().enumerate() {
+            seen.push(required_if(place == 0, child.outlived())?);
+            if listed.is_none() {
+                listed = required_if(place == 0, Waivers::of(child))?;
+            }
+            let mut waivers = listed.clone().unwrap_or_default();
+            // An operator has made a timeline that was never the owner, and no list says of what.
+            let is_judged = listed.is_some() || self.owner.line.iter().any(|it| it == child.id());
+            if listed.is_none() && is_judged {
+                waivers.add_implied(child, former)?;
+            }
+            let mut report = |objects| {
+                let timeline = former.id().to_owned();
+                late.push(Latecomer { timeline, objects });
+            };
+            if is_judged && waivers.lacks_record_of(former)? {
+                report(LateObjects::StandbyRecord);
+            }
+            if !waivers.has_writes_of(former)
+                && let Some(after) = self.known_end(former, &seen)?
+                && let Some(end) = grown_end(former, &self.line[..=place], after)?
+            {
+                report(LateObjects::Writes { after, end });
+            }
+        }
+        Ok(late)
+    }
+
+    /// The end of `former` for the newest timeline that knows one. An older one may have seen
+    /// more, in a copy of the archive that is lost since. `seen` is what each has outlived.
+    fn known_end(&self, former: &Timeline, seen: &[Outlived]) -> Result<Option<Position>, Error> {
+        let mut chosen = self.chosen.and_then(|it| it.seen_end(former));
+        for (place, (later, seen)) in self.line.iter().zip(seen).enumerate() {
+            let mut known = seen.get(former.id()).copied().max(chosen.take());
+            // A timeline that was lost before its first look has outlived nothing.
+            if known.is_none() && self.owner.is_presumed {
+                known = required_if(place == 0, restored_from(later, former))?;
+            }
+            if known.is_some() {
+                return Ok(known);
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn required_if<T: Default>(is_required: bool, read: Result<T, Error>) -> Result<T, Error> {
+    match is_required {
+        true => read,
+        false => Ok(read.unwrap_or_default()),
+    }
+}
+
+/// The position of `former` with which `child` began, if later ones would be lost writes.
+fn restored_from(child: &Timeline, former: &Timeline) -> Result<Option<Position>, Error> {
+    let Some(parent) = child.made_from()?.filter(|it| it.timeline == former.id()) else {
+        return Ok(None);
+    };
+    // The objects of a corrupt writer may reach beyond the true history.
+    let has_left_it = former.is_distrusted()? && child.parent()?.is_some();
+    Ok((!has_left_it).then(|| parent.position()))
+}
+
+/// The end of `former`, if it has writes after `known` that its newest child did not begin with.
+fn grown_end(
+    former: &Timeline,
+    later: &[Timeline],
+    known: Position,
+) -> Result<Option<Position>, Error> {
+    let head = former.head().ok().flatten().and_then(|it| it.end);
+    let end = former.listed_end(known)?.max(head.unwrap_or_default());
+    if end <= known {
+        return Ok(None);
+    }
+    // Releases before 0.12.11 recorded only the head, which may lack the last segment.
+    let mut shared = known;
+    for child in later {
+        if let Some(parent) = child.made_from()?.filter(|it| it.timeline == former.id()) {
+            shared = shared.max(parent.position());
+            break;
+        }
+    }
+    // The catalog leaves out a clone's objects.
+    let catalog = Catalog::read(former.clone())?;
+    // A copy in the order of the names brings segments before the record of their epoch.
+    let is_unrecorded = |it: &Fault| matches!(it, Fault::NoHead(_)) && catalog.head.is_some();
+    let has_grown = catalog.end() > shared || catalog.faults().iter().any(is_unrecorded);
+    Ok(has_grown.then_some(end))
+}
+
+/// Whether `other` ran before `witness`, is in no line of `owner`, and none of the `formers` has
+/// known of it. Blocks.
+///
+/// # Errors
+/// The storage failed.
+pub fn is_unknown_predecessor(
+    other: &Timeline,
+    witness: &Timeline,
+    owner: &Owner,
+    formers: &[String],
+) -> Result<bool, Error> {
+    let mut owners = owner.line.iter().chain(&owner.undone_line);
+    if owners.any(|it| it == other.id()) {
+        return Ok(false);
+    }
+    // Only an owner outlives others, so this needs no clock. The record may be in cold storage.
+    let outlived = other.outlived().unwrap_or_default();
+    let has_owned = !outlived.is_empty() && !outlived.contains_key(witness.id());
+    if !has_owned && !other.has_ended_before(witness)? {
+        return Ok(false);
+    }
+    for former in formers.iter().rev() {
+        if other.sibling(former).outlived()?.contains_key(other.id()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// What the cluster of `restored` would report if it ran, and its heir can. Blocks.
+///
+/// # Errors
+/// As [`Succession::latecomers`].
+pub fn latecomers_of(
+    restored: &Catalog,
+    catalogs: &[Catalog],
+    mut owner: Owner,
+) -> Result<Vec<Latecomer>, Error> {
+    // No operator's listing stands in for what these timelines began with.
+    owner.is_presumed = true;
+    let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
+    // Timelines that never owned the archive may link the restored one to an owner.
+    let ancestors = ancestors(restored, catalogs).into_iter().map(Catalog::id);
+    let links = Vec::from_iter(ancestors.take_while(|id| !is_owner(id)));
+    // The heir looks no further back, and the operator gives up the owners after `restored`.
+    let watched = owner.line.iter().rev().map(String::as_str);
+    let watched = watched.take(Owner::FORMERS_MAX - links.len().min(1));
+    let owners = Vec::from_iter(watched.skip_while(|id| links.is_empty() && *id != restored.id()));
+    let open = |id: &str| restored.timeline.sibling(id);
+    let line = Vec::from_iter(links.iter().chain(&owners).map(|id| open(id)));
+    let succession = Succession {
+        line: &line,
+        owner: &owner,
+        waivers: None,
+        chosen: None,
+    };
+    let mut late = Vec::new();
+    for found in succession.latecomers()? {
+        let other = open(&found.timeline);
+        // The heir watches a link only as a stranger.
+        if is_owner(other.id())
+            || is_unknown_predecessor(&other, &restored.timeline, &owner, &owner.line)?
+        {
+            late.push(found);
+        }
+    }
+    // Only an owner reports an older timeline. A drill after its loss is none.
+    let witness = open(owners.first().unwrap_or(&restored.id()));
+    for other in catalogs.iter().filter(|it| it.role > Role::Owner) {
+        if !links.contains(&other.id())
+            && is_unknown_predecessor(&other.timeline, &witness, &owner, &owner.line)?
+        {
+            let (after, end) = (Position::default(), other.end());
+            late.push(Latecomer {
+                timeline: other.id().to_owned(),
+                objects: LateObjects::Writes { after, end },
+            });
+        }
+    }
+    Ok(late)
+}
