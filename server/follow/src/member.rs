@@ -384,18 +384,29 @@ impl Local {
         (self.figures).send_modify(|it| it.users_current_at = it.users_current_at.max(Some(at)));
     }
 
-    /// The rest of the rollback window. Its closing is final, so a wall clock that jumps ahead
-    /// after this member's first call does not shorten it.
+    /// The rest of the rollback window.
     pub(crate) fn window_left(&self) -> Duration {
-        let (until, now) = (self.mark().way_back_until, Instant::now());
-        let left = u64::try_from(until.saturating_sub(self.clock.now())).unwrap_or(0);
-        let (left, mut end) = (Duration::from_millis(left), self.window_end.lock());
-        end.take_if(|(known, _)| *known != until);
-        let (_, end) = end.get_or_insert((until, now + left));
-        left.max(end.duration_since(now))
+        (self.steady_window_left()).unwrap_or_else(|| self.time_until(self.mark().way_back_until))
     }
 
-    /// Takes the leader's [`Self::window_left`], because this member's wall clock may be wrong.
+    /// The same, once this member has fixed the end on its monotonic clock. The closing is final,
+    /// so a wall clock that jumps ahead after that does not shorten the window.
+    pub(crate) fn steady_window_left(&self) -> Option<Duration> {
+        let (until, now) = (self.mark().way_back_until, Instant::now());
+        let (left, mut end) = (self.time_until(until), self.window_end.lock());
+        end.take_if(|(known, _)| *known != until);
+        // A clock that is behind would prolong the window, also after its correction.
+        if end.is_none() && self.clock.compared_now().is_some() && self.clock.offset() >= 0 {
+            *end = Some((until, now + left));
+        }
+        end.map(|(_, end)| left.max(end.duration_since(now)))
+    }
+
+    fn time_until(&self, time: i64) -> Duration {
+        Duration::from_millis(u64::try_from(time.saturating_sub(self.clock.now())).unwrap_or(0))
+    }
+
+    /// Takes the leader's [`Self::steady_window_left`], because this member's wall clock may be wrong.
     pub(crate) fn adopt_window(&self, until: i64, left: Duration) {
         *self.window_end.lock() = Some((until, Instant::now() + left));
     }

@@ -262,7 +262,8 @@ impl Mover {
             let users_at = self.local.figures.borrow().users_current_at;
             let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
             answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
-            answer.window_left_seconds = self.local.window_left().as_secs().try_into().ok();
+            let left = self.local.steady_window_left();
+            answer.window_left_seconds = left.and_then(|it| it.as_secs().try_into().ok());
             answer
                 .etcd_members
                 .clone_from(&self.local.figures.borrow().etcd_members);

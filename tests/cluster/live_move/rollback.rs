@@ -333,16 +333,20 @@ async fn a_clock_that_jumps_ahead_does_not_close_the_window() {
     force(&quoin, Verb::Back).await;
 }
 
-#[tokio::test]
-async fn a_wrong_clock_that_no_majority_outvotes_does_not_close_the_window() {
+/// Three members that have replaced an etcd with the command `cut`.
+async fn trio(cut: &str) -> (Cluster, Cluster) {
     let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
     let started = moving::start_follower(Options::new(3).interposed(), &etcd.urls()).await;
-    let mut quoin = started.unwrap();
-    force(&quoin, Verb::Cut).await;
-    eventually(&quoin, "move status", "at the present rate").await;
+    let quoin = started.unwrap();
+    ctl(&quoin, cut).unwrap();
+    (etcd, quoin)
+}
+
+/// Restarts all members. The leader's clock is `days` ahead, and the third member is late.
+async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
     quoin.kill_all().unwrap();
     let control = quoin.control(0).unwrap();
-    control.shift_clock(86_400_000_000_000).unwrap();
+    control.shift_clock(days * 86_400_000_000_000).unwrap();
     (0..2).for_each(|position| quoin.start_member(position).unwrap());
     let leads = wait::until("the wrong clock's term", wait::DEADLINE, async || {
         let client = |position| MaintenanceClient::new(quoin.channel(position).unwrap());
@@ -357,11 +361,37 @@ async fn a_wrong_clock_that_no_majority_outvotes_does_not_close_the_window() {
     });
     leads.await.unwrap();
     // The leader waits ten seconds for the third clock, and looks at the window each second.
-    let lease = grant(&quoin, 13);
-    eventually(&quoin, &format!("lease timetolive {lease}"), "expired").await;
+    let lease = grant(quoin, 13);
+    eventually(quoin, &format!("lease timetolive {lease}"), "expired").await;
     quoin.start_member(2).unwrap();
+}
+
+#[tokio::test]
+async fn a_wrong_clock_that_no_majority_outvotes_does_not_close_the_window() {
+    let (_etcd, mut quoin) = trio("move cut --yes --force --max-pause=20s").await;
+    eventually(&quoin, "move status", "at the present rate").await;
+    restart_under_wrong_clock(&mut quoin, 1).await;
     eventually(&quoin, "move status", "at the present rate").await;
     force(&quoin, Verb::Back).await;
+}
+
+#[tokio::test]
+async fn such_a_clock_does_not_end_reverse_replication_after_a_refused_rollback() {
+    let (etcd, mut quoin) = trio(REPLICATING_CUT).await;
+    let _client = Watch::open(&etcd, 0, key("k")).await;
+    ctl(&quoin, "move back --yes").unwrap_err();
+    restart_under_wrong_clock(&mut quoin, 1).await;
+    ctl(&quoin, "put k replicated").unwrap();
+    eventually(&etcd, "get k", "replicated").await;
+}
+
+#[tokio::test]
+async fn a_clock_that_was_behind_does_not_prolong_the_window() {
+    let (_etcd, mut quoin) = trio(&format!("{REPLICATING_CUT} --way-back=25s")).await;
+    restart_under_wrong_clock(&mut quoin, -1).await;
+    quoin.control(0).unwrap().shift_clock(0).unwrap();
+    let closed = moving::wait_status(&quoin, "the end", |it| it.way_back_until == 0);
+    closed.await.unwrap();
 }
 
 #[tokio::test]
