@@ -232,6 +232,11 @@ impl Owner {
         !is_sole_owner && self.line.iter().chain(&self.disputed).any(|it| it == id)
     }
 
+    /// Whether the timeline `id` is in the line, or in the one that an operator has undone.
+    pub fn has_listed(&self, id: &str) -> bool {
+        self.line.iter().chain(&self.undone_line).any(|it| it == id)
+    }
+
     /// The last timeline of the line, contested or not.
     pub fn timeline(&self) -> Option<&str> {
         self.line.last().map(String::as_str)

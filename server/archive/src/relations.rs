@@ -272,12 +272,21 @@ impl Timeline {
         Ok(document::read(self.storage(), &self.document("outlived"))?.unwrap_or_default())
     }
 
+    /// Whether this timeline has owned the archive, whatever `owner.json` says by now. Before
+    /// 0.12.31, an owner that was alone has left no record.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_owned(&self) -> Result<bool, Error> {
+        self.exists(&self.document("outlived"))
+    }
+
     /// Records the present ends of all other timelines, and returns those that have moved.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn outlive_others(&self) -> Result<Vec<String>, Error> {
-        self.outlive(true, |_| Ok(false))
+        self.outlive(true, |_, _| Ok(false))
     }
 
     /// Whether this timeline began, and had its last upload, before `later` began.
@@ -294,13 +303,14 @@ impl Timeline {
         Ok(times.max().unwrap_or(self.began()))
     }
 
-    /// Like [`Self::outlive_others`], but leaves out a timeline that has moved and `is_spared`.
+    /// Like [`Self::outlive_others`], but leaves out a timeline that `is_spared`. That is asked of
+    /// each, with whether it has moved.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn outlive_except(
         &self,
-        is_spared: impl FnMut(&Self) -> Result<bool, Error>,
+        is_spared: impl FnMut(&Self, bool) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
         self.outlive(false, is_spared)
     }
@@ -309,27 +319,31 @@ impl Timeline {
     fn outlive(
         &self,
         lists_all: bool,
-        mut is_spared: impl FnMut(&Self) -> Result<bool, Error>,
+        mut is_spared: impl FnMut(&Self, bool) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
-        let (mut outlived, mut moved) = (self.outlived()?, Vec::new());
+        let name = self.document("outlived");
+        let recorded: Option<Outlived> = document::read(self.storage(), &name)?;
+        let is_recorded = recorded.is_some();
+        let (mut outlived, mut moved) = (recorded.unwrap_or_default(), Vec::new());
         // A short listing must not hide a timeline that is known to be there.
         for other in self.others(outlived.keys())? {
             let known = outlived.get(other.id()).copied();
             let end = match other.head().map(|head| Some(head?.end.unwrap_or_default())) {
-                Ok(Some(end)) if Some(end) <= known && !lists_all => continue,
+                Ok(Some(end)) if Some(end) <= known && !lists_all => end,
                 // The head may be older than the last segments.
                 Ok(Some(end)) => other.listed_end(end)?,
                 Err(error @ Error::Format { .. }) => return Err(error),
                 // The folder may be in cold storage, where its names can still be listed.
                 _ => other.listed_end(known.unwrap_or_default())?,
             };
-            if known < Some(end) && !is_spared(&other)? {
+            let has_moved = known < Some(end);
+            if !is_spared(&other, has_moved)? && has_moved {
                 outlived.insert(other.id().to_owned(), end);
                 moved.push(other.id().to_owned());
             }
         }
-        if !moved.is_empty() {
-            document::write(self.storage(), &self.document("outlived"), &outlived)?;
+        if !moved.is_empty() || !is_recorded {
+            document::write(self.storage(), &name, &outlived)?;
         }
         Ok(moved)
     }
@@ -393,7 +407,7 @@ mod tests {
     #[test]
     fn a_listing_that_lacks_the_own_timeline_does_not_show_it_to_be_alone() {
         let own = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
-        let looked = own.outlive_except(|_| Ok(false));
+        let looked = own.outlive_except(|_, _| Ok(false));
         assert!(matches!(looked, Err(Error::Storage { .. })), "{looked:?}");
     }
 

@@ -58,6 +58,11 @@ impl RestorePoint {
         (self.listed_end(other)).filter(|_| !self.gives_up_end_of(other))
     }
 
+    /// Whether the listing names `other`. That of a repeated restore names only the parent.
+    pub fn lists(&self, other: &Timeline) -> bool {
+        (self.listing.as_ref()).is_some_and(|it| it.ends.contains_key(other.id()))
+    }
+
     /// Whether an operator has seen writes of `other`, and has restored another timeline.
     pub fn passes_over(&self, other: &Timeline) -> bool {
         self.parent.timeline != other.id() && self.listed_end(other) > Some(Position::default())

@@ -71,19 +71,25 @@ impl Waivers {
         let was_standby = has_followed(child, former).unwrap_or(false);
         if was_standby {
             self.0.extend(standby_records::names(former));
+            self.0.insert(changes(former));
         }
         // A former owner's records may be in cold storage.
-        let point = RestorePoint::of(child).ok().flatten();
-        if was_standby
-            || point.is_some_and(|it| it.gives_up_end_of(former) || it.passes_over(former))
-        {
-            self.0.insert(changes(former));
+        if let Ok(Some(point)) = RestorePoint::of(child) {
+            self.give_up(&point, former);
         }
         match seen {
             Some(seen) => self.0.extend(seen.names.iter().cloned()),
             None => self.add_records_of(former)?,
         }
         Ok(())
+    }
+
+    /// Adds the later writes of `former`, if the operator who chose `point` has left some out.
+    /// `former` must not be older than the restored timeline.
+    pub fn give_up(&mut self, point: &RestorePoint, former: &Timeline) {
+        if point.gives_up_end_of(former) || point.passes_over(former) {
+            self.0.insert(changes(former));
+        }
     }
 
     /// Adds what the beginning of the owner `child` implies, for want of its list. An earlier

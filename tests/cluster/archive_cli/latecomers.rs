@@ -4,7 +4,8 @@
 use std::{fs, path::Path, path::PathBuf};
 
 use quoin_archive::{Owner, Timeline};
-use quoin_tests::{cluster::Options, wait};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
 
 use super::clock::shift_clock;
 use super::fixture::{Site, wait_gauge};
@@ -13,7 +14,7 @@ use crate::wrong_data::copy;
 
 /// How a cluster gets a new timeline.
 #[derive(Clone, Copy, Debug)]
-enum Event {
+pub(super) enum Event {
     Loss,
     ForcedStart,
     OperatorRestore,
@@ -21,7 +22,7 @@ enum Event {
 
 impl Site {
     /// Returns once the new timeline, which is number `count`, owns the archive.
-    async fn suffer(&mut self, event: Event, count: usize) {
+    pub(super) async fn suffer(&mut self, event: Event, count: usize) {
         match event {
             Event::Loss => self.lose_disk(),
             Event::OperatorRestore => drop(self.restore(&format!("{BUMP} --take-over")).await),
@@ -40,7 +41,7 @@ impl Site {
     }
 
     /// Waits until the cluster owns the archive as the last of `count` owners, and returns them.
-    async fn wait_line(&self, count: usize) -> Vec<String> {
+    pub(super) async fn wait_line(&self, count: usize) -> Vec<String> {
         let line = wait::until("the owners", wait::DEADLINE, async || {
             let owner = Owner::read(&*self.storage()).unwrap();
             let owner = owner.unwrap_or_default();
@@ -62,7 +63,7 @@ impl Site {
         folder
     }
 
-    async fn hold_back_a_write_of(&mut self, folder: &Path) {
+    pub(super) async fn hold_back_a_write_of(&mut self, folder: &Path) {
         self.cluster.terminate(0).await.unwrap();
         copy(folder, &self.path("early"));
         start_and_write(&mut self.cluster, "late").await;
@@ -78,7 +79,7 @@ impl Site {
         }
     }
 
-    fn first_folder(&self) -> PathBuf {
+    pub(super) fn first_folder(&self) -> PathBuf {
         self.head().with_file_name("")
     }
 }
@@ -391,9 +392,10 @@ async fn a_restore_accepts_no_record_because_a_list_is_missing_or_the_record_is_
         let mut site = production().await;
         let folder = site.first_folder();
         site.suffer(Event::Loss, 2).await;
-        let own = site.wait_line(2).await.remove(1);
+        let [first, own] = site.wait_line(2).await.try_into().unwrap();
         site.cluster.kill_all().unwrap();
-        fs::write(folder.join("superseded.json"), "1").unwrap();
+        let first = Timeline::new(site.storage(), &first);
+        first.write_superseded(1).unwrap();
         let (status, text) = if is_readable {
             fs::remove_file(site.path(&format!("archive/{own}/waived.json"))).unwrap();
             (0, "has a record of a standby")
@@ -424,4 +426,27 @@ async fn a_restore_reports_late_segments_of_an_ancestor_that_never_was_the_owner
     let said = site.restore(&format!("{BUMP} --take-over")).await;
     assert!(said.contains("has never seen"), "{said}");
     site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn a_second_round_of_restores_that_names_the_timeline_accepts_what_came_late() {
+    let mut site = production().await;
+    let folder = site.hold_back_a_write().await;
+    site.suffer(Event::Loss, 2).await;
+    let own = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    site.copy_back(&folder, &["changes", "epochs"]);
+    let mut heir = Cluster::prepare(Options::new(2).flags(&site.flags)).unwrap();
+    for flag in [String::new(), format!(" --timeline={own}")] {
+        for position in 0..2 {
+            let _ = fs::remove_dir_all(&heir.member(position).unwrap().data);
+            let member = heir.founding_flags(position).unwrap().join(" ");
+            let line = format!("snapshot restore archive {member} {BUMP} --take-over{flag}");
+            site.run(&line, 0);
+        }
+    }
+    heir.start_all().unwrap();
+    let roles = ["former owner", "former owner", "owner"];
+    site.wait_roles(&roles).await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
 }

@@ -6,6 +6,7 @@ mod descent;
 mod drill;
 mod fixture;
 mod kubernetes;
+mod late_owners;
 mod latecomers;
 mod outvoted_clock;
 mod ownership;

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, path::Path, process::Command};
 
+use quoin_archive::Timeline;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{upgrade::unpack, wait};
 use rustix::process::{Pid, Signal, kill_process};
@@ -500,7 +501,7 @@ async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
         "20991228T120501.507Z-8898e7ef",
     );
     let id = site.wait_roles(&["owner"]).await.remove(0);
-    let outlived = site.head().with_file_name("outlived.json");
+    let own = Timeline::new(site.storage(), &id);
     std::os::unix::fs::symlink(".", site.path("unreadable")).unwrap();
     fs::rename(site.path("unreadable"), &owner).unwrap();
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
@@ -512,9 +513,9 @@ async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
         .unwrap();
 
     fs::create_dir_all(site.path(&format!("archive/{stray}/timeline.json"))).unwrap();
-    wait::until_true("a look", wait::DEADLINE, || outlived.exists())
-        .await
-        .unwrap();
+    let is_outlived = || own.outlived().unwrap().contains_key(stray);
+    let looked = wait::until_true("a look", wait::DEADLINE, is_outlived);
+    looked.await.unwrap();
     site.lose_disk();
     assert_eq!(site.served().await, "production");
 }

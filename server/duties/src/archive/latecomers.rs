@@ -36,14 +36,20 @@ pub(super) fn outlive(
         let found = succession.latecomers();
         found.map(|all| all.into_iter().next().map(|it| it.timeline))
     };
-    let (mut late, formers) = (late_former()?, &owner.line[..owner.line.len() - 1]);
-    let moved = own.outlive_except(|other| {
+    let mut late = late_former()?;
+    let moved = own.outlive_except(|other, has_moved| {
+        if !has_moved {
+            if late.is_none() && has_passed_for_copy(other, witness, owner, chosen)? {
+                late = Some(other.id().to_owned());
+            }
+            return Ok(false);
+        }
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
             late = late_former()?;
         }
         let may_be_late = may_be_late || has_operator_missed(other, chosen)?;
-        let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers)?;
+        let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers(owner))?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
         }
@@ -58,6 +64,25 @@ pub(super) fn outlive(
     }
     owner.contested_by = late;
     Ok(moved)
+}
+
+fn formers(owner: &Owner) -> &[String] {
+    owner.line.split_last().map_or(&[], |(_, formers)| formers)
+}
+
+/// Whether `other` was outlived before the record of its ownership had arrived.
+fn has_passed_for_copy(
+    other: &Timeline,
+    witness: &Timeline,
+    owner: &Owner,
+    chosen: Option<&RestorePoint>,
+) -> Result<bool, Error> {
+    // Its folder, or that of the owner that knew it, may be in cold storage.
+    Ok(!owner.has_listed(other.id())
+        && other.has_owned().unwrap_or(false)
+        && is_unknown_predecessor(other, witness, owner, formers(owner)).unwrap_or(false)
+        && (owner.is_presumed || has_operator_missed(other, chosen)?)
+        && !other.bases()?.is_empty())
 }
 
 /// Makes the list of the heir `own` before it begins. Its first base can take long, and what is
@@ -78,12 +103,21 @@ fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers
         return Ok(waivers);
     }
     let is_first_list = matches!(Waivers::of(predecessor), Ok(None));
-    let seen = match (!owner.is_presumed).then(|| seen_records(own)) {
+    let (point, seen) = match (!owner.is_presumed).then(|| restore_of(own)) {
         // Both objects may be in cold storage by now.
         Some(read) if has_looked => read.unwrap_or_default(),
-        read => read.transpose()?.flatten(),
+        read => read.transpose()?.unwrap_or_default(),
     };
+    let restored = point.as_ref().map(|it| it.parent.timeline.as_str());
+    let place = line.iter().position(|it| Some(it.id()) == restored);
+    // The operator has chosen the restored timeline over every owner since.
+    let left = &line[..place.map_or(0, |it| it + 1)];
     Waivers::renew(line, |waivers, child, former| {
+        if let Some(point) = &point
+            && left.iter().any(|it| it.id() == former.id())
+        {
+            waivers.give_up(point, former);
+        }
         let is_own = child.id() == own.id();
         // An earlier release has made no list for the child.
         let is_unlisted = has_looked || !is_own && is_first_list;
@@ -96,10 +130,12 @@ fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers
     })
 }
 
-/// What the operator's restore of `own` has found.
-fn seen_records(own: &Timeline) -> Result<Option<SeenRecords>, Error> {
-    let listing = RestorePoint::of(own)?.and_then(|it| it.listing);
-    listing.map_or(Ok(None), |it| SeenRecords::of(own.storage(), &it))
+/// What the operator's restore of `own` has chosen and found.
+fn restore_of(own: &Timeline) -> Result<(Option<RestorePoint>, Option<SeenRecords>), Error> {
+    let point = RestorePoint::of(own)?;
+    let listing = point.as_ref().and_then(|it| it.listing.as_ref());
+    let seen = listing.map_or(Ok(None), |it| SeenRecords::of(own.storage(), it))?;
+    Ok((point, seen))
 }
 
 /// Whether `other` has objects that an operator could not see when the point was `chosen`.

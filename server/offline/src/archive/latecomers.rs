@@ -84,9 +84,11 @@ impl Succession<'_> {
     /// The end of `former` for the newest timeline that knows one. An older one may have seen
     /// more, in a copy of the archive that is lost since. `seen` is what each has outlived.
     fn known_end(&self, former: &Timeline, seen: &[Outlived]) -> Result<Option<Position>, Error> {
-        let mut chosen = self.chosen.and_then(|it| it.seen_end(former));
+        let chosen = self.chosen.and_then(|it| it.seen_end(former));
+        // A listing that lacks the timeline counts only if no other record knows it.
+        let mut listed = chosen.filter(|_| self.chosen.is_some_and(|it| it.lists(former)));
         for (place, (later, seen)) in self.line.iter().zip(seen).enumerate() {
-            let mut known = seen.get(former.id()).copied().max(chosen.take());
+            let mut known = seen.get(former.id()).copied().max(listed.take());
             // A timeline that was lost before its first look has outlived nothing.
             if known.is_none() && self.owner.is_presumed {
                 known = required_if(place == 0, restored_from(later, former))?;
@@ -95,7 +97,7 @@ impl Succession<'_> {
                 return Ok(known);
             }
         }
-        Ok(None)
+        Ok(chosen)
     }
 }
 
@@ -143,8 +145,8 @@ fn grown_end(
     Ok(has_grown.then_some(end))
 }
 
-/// Whether `other` ran before `witness`, is in no line of `owner`, and none of the `formers` has
-/// known of it. Blocks.
+/// Whether `other` has been an owner or ran before `witness`, although `owner` does not list it,
+/// and none of the `formers` has known of it. Blocks.
 ///
 /// # Errors
 /// The storage failed.
@@ -154,14 +156,11 @@ pub fn is_unknown_predecessor(
     owner: &Owner,
     formers: &[String],
 ) -> Result<bool, Error> {
-    let mut owners = owner.line.iter().chain(&owner.undone_line);
-    if owners.any(|it| it == other.id()) {
+    if owner.has_listed(other.id()) {
         return Ok(false);
     }
-    // Only an owner outlives others, so this needs no clock. The record may be in cold storage.
-    let outlived = other.outlived().unwrap_or_default();
-    let has_owned = !outlived.is_empty() && !outlived.contains_key(witness.id());
-    if !has_owned && !other.has_ended_before(witness)? {
+    // The record needs no clock, but its folder may be in cold storage.
+    if !other.has_owned().unwrap_or(false) && !other.has_ended_before(witness)? {
         return Ok(false);
     }
     for former in formers.iter().rev() {
@@ -185,8 +184,9 @@ pub fn latecomers_of(
     owner.is_presumed = true;
     let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
     // Timelines that never owned the archive may link the restored one to an owner.
-    let ancestors = ancestors(restored, catalogs).into_iter().map(Catalog::id);
-    let links = Vec::from_iter(ancestors.take_while(|id| !is_owner(id)));
+    let ancestors = ancestors(restored, catalogs);
+    let ids = ancestors.iter().map(|it| it.id());
+    let links = Vec::from_iter(ids.take_while(|id| !is_owner(id)));
     // The heir looks no further back, and the operator gives up the owners after `restored`.
     let watched = owner.line.iter().rev().map(String::as_str);
     let watched = watched.take(Owner::FORMERS_MAX - links.len().min(1));
@@ -211,10 +211,18 @@ pub fn latecomers_of(
     }
     // Only an owner reports an older timeline. A drill after its loss is none.
     let witness = open(owners.first().unwrap_or(&restored.id()));
-    for other in catalogs.iter().filter(|it| it.role > Role::Owner) {
-        if !links.contains(&other.id())
-            && is_unknown_predecessor(&other.timeline, &witness, &owner, &owner.line)?
-        {
+    // The restored timeline may have branched off before the last owners, without knowing them.
+    let is_ancestor = |id: &str| ancestors.iter().any(|it| it.id() == id);
+    let bypassed = Vec::from_iter(owners.iter().take_while(|id| !is_ancestor(id)));
+    for other in catalogs.iter().filter(|it| !is_ancestor(it.id())) {
+        let is_unseen = match bypassed.contains(&&other.id()) {
+            true => !ancestors[..links.len()]
+                .iter()
+                .any(|it| it.has_seen(other.id())),
+            false if other.role <= Role::Owner => false,
+            false => is_unknown_predecessor(&other.timeline, &witness, &owner, &owner.line)?,
+        };
+        if is_unseen {
             let (after, end) = (Position::default(), other.end());
             late.push(Latecomer {
                 timeline: other.id().to_owned(),

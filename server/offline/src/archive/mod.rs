@@ -42,7 +42,7 @@ pub use quoin_store::mvcc::change_set::Position;
 pub use reader::Reader;
 pub use role::Role;
 pub use seen::Seen;
-pub use succession::{bequeath, owner_of};
+pub use succession::{bequeath, owner_of, owner_to_replace};
 pub use verify::{Verified, verify};
 pub use versions::Versions;
 

@@ -17,12 +17,27 @@ pub fn owner_of(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
     }
 }
 
+/// The record that an operator's decision changes. If it is lost, a timeline that cannot be read
+/// must not prevent that decision, so the line begins anew. Blocks.
+///
+/// # Errors
+/// As [`owner_of`].
+pub fn owner_to_replace(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
+    if let Some(owner) = Owner::read(&**storage)? {
+        return Ok(owner);
+    }
+    match Catalog::read_all(storage) {
+        Err(Error::Storage { .. }) => Ok(Owner::default()),
+        read => Ok(presume_owner(&read?)),
+    }
+}
+
 /// Lets a restored cluster own the archive from its first base on. Blocks.
 ///
 /// # Errors
 /// As [`owner_of`].
 pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
-    name_heir(&**storage, owner_of(storage)?, heir)
+    name_heir(&**storage, owner_to_replace(storage)?, heir)
 }
 
 /// Replaces the record `owner`, which the caller has just read. Blocks.

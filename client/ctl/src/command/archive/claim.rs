@@ -70,7 +70,15 @@ impl Claim<'_> {
                 parent.revision
             ));
         }
-        if let Some(record) = RestorePoint::read(storage, parent)?
+        let found = match restored.filter(|_| !self.is_repeated) {
+            Some(it) => owner_of(archive).and_then(|owner| latecomers_of(it, self.catalogs, owner)),
+            None => Ok(Vec::new()),
+        };
+        // An operator who names the timeline needs neither `owner.json` nor the others.
+        let found = found.or_else(|error| is_named.then(Vec::new).ok_or(error))?;
+        // The warning about late objects advises a second round of restores, with `--timeline`.
+        if (found.is_empty() || !is_named)
+            && let Some(record) = RestorePoint::read(storage, parent)?
             && self.is_of_this_cluster(&record, &owner, storage)?
         {
             return Ok(None);
@@ -78,14 +86,8 @@ impl Claim<'_> {
         if !self.is_repeated {
             let ends = self.catalogs.iter().map(|it| (it.id().into(), it.end()));
             let mut ends = ends.collect();
-            if let Some(restored) = restored {
-                let found = owner_of(archive)
-                    .and_then(|owner| latecomers_of(restored, self.catalogs, owner));
-                // An operator who names the timeline needs neither `owner.json` nor the others.
-                let found = found.or_else(|error| is_named.then(Vec::new).ok_or(error))?;
-                for late in found {
-                    late_objects::settle(late, restored.id(), is_named, &mut ends, &mut self.seen);
-                }
+            for late in found {
+                late_objects::settle(late, &parent.timeline, is_named, &mut ends, &mut self.seen);
             }
             return Ok(Some(Listing { time, ends }));
         }

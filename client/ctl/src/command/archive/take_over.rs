@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quoin_offline::archive::{ArchiveError, Catalog, REVISION_BUMP, Role, owner_of};
+use quoin_offline::archive::{
+    ArchiveError, Catalog, REVISION_BUMP, Role, owner_of, owner_to_replace,
+};
 use serde_json::json;
 
 use crate::failure::{Failure, STATUS_ERROR};
@@ -34,7 +36,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return Err(Failure::new(STATUS_ERROR, text));
         }
         warn_of_timeline(catalog);
-        let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+        let owner = owner_to_replace(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
         if catalog.role == Role::Copy {
             crate::complain(

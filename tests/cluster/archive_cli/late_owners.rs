@@ -1,0 +1,164 @@
+//! Timelines that have owned the archive, beside an `owner.json` that is stale or lost.
+
+use std::fs;
+
+use quoin_archive::Timeline;
+use quoin_tests::{cluster::Options, wait};
+
+use super::clock::shift_clock;
+use super::fixture::{Site, wait_gauge};
+use super::latecomers::Event;
+use super::ownership::{BUMP, MANAGED, production};
+use crate::wrong_data::copy;
+
+impl Site {
+    async fn wait_outlived(&self, own: &str, other: &str, revision: i64) {
+        let own = Timeline::new(self.storage(), own);
+        let end = || own.outlived().unwrap().get(other).map(|it| it.revision);
+        let looked = wait::until_true("a look", wait::DEADLINE, || end() >= Some(revision));
+        looked.await.unwrap();
+    }
+
+    /// Reading a directory fails, also for root.
+    fn make_cold(&self, id: &str) {
+        for name in ["timeline.json", "outlived.json", "source.json"] {
+            let path = self.path(&format!("archive/{id}/{name}"));
+            if fs::remove_file(&path).is_ok() {
+                fs::create_dir(path).unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_first_owner_whose_clock_was_ahead_contests_one_that_started_empty() {
+    for comes_last in [false, true] {
+        let mut site = Site::prepare(Options::new(1).interposed().flags([MANAGED]));
+        shift_clock(&site, 24 * 60);
+        site.cluster.start_all().unwrap();
+        site.cluster.wait_ready().await.unwrap();
+        site.write(&["put who production"]).await;
+        let first = site.wait_line(1).await.remove(0);
+        site.cluster.kill_all().unwrap();
+        shift_clock(&site, 0);
+        fs::rename(site.path("archive"), site.path("whole")).unwrap();
+        fs::create_dir(site.path("archive")).unwrap();
+        site.lose_disk();
+        let own = site.wait_line(1).await.remove(0);
+
+        let [from, to] = ["whole", "archive"].map(|it| site.path(it).join(&first));
+        if comes_last {
+            fs::rename(from.join("outlived.json"), site.path("record")).unwrap();
+        }
+        fs::rename(from, &to).unwrap();
+        if comes_last {
+            site.wait_outlived(&own, &first, 2).await;
+            fs::rename(site.path("record"), to.join("outlived.json")).unwrap();
+        }
+        site.wait_roles(&["rival", "rival"]).await;
+        site.run(&format!("archive take-over archive --timeline={own}"), 0);
+        site.wait_line(1).await;
+        site.suffer(Event::Loss, 2).await;
+    }
+}
+
+#[tokio::test]
+async fn an_old_volume_does_not_outlive_a_later_owner_that_a_stale_record_lacks() {
+    for flags in [
+        &[][..],
+        &["--force-new-cluster", "--manage-membership=false"],
+    ] {
+        let mut site = production().await;
+        site.cluster.terminate(0).await.unwrap();
+        let data = site.cluster.member(0).unwrap().data.clone();
+        copy(&data, &site.path("volume"));
+        let stale = fs::read(site.path("archive/owner.json")).unwrap();
+        site.suffer(Event::Loss, 2).await;
+        site.cluster.kill_all().unwrap();
+        fs::write(site.path("archive/owner.json"), stale).unwrap();
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(site.path("volume"), &data).unwrap();
+        site.cluster.set_flags(0, flags).unwrap();
+        site.cluster.start_all().unwrap();
+        site.wait_logged("an older timeline has appeared").await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_reports_an_owner_that_its_timeline_has_bypassed_unawares() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    copy(&site.path("archive"), &site.path("mirror"));
+    site.suffer(Event::Loss, 2).await;
+    let bypassed = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::rename(site.path("mirror"), site.path("archive")).unwrap();
+    site.restore("--bump-revision=3000000000 --mark-compacted --take-over")
+        .await;
+    site.wait_line(2).await;
+    site.cluster.kill_all().unwrap();
+    copy(&site.path("whole"), &site.path("archive"));
+    let said = site.restore(&format!("{BUMP} --take-over")).await;
+    assert!(said.contains(&format!("{bypassed} has writes")), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn a_restore_of_a_printed_position_needs_no_former_owners_folder() {
+    for is_deleted in [true, false] {
+        let mut site = production().await;
+        site.suffer(Event::Loss, 2).await;
+        site.suffer(Event::Loss, 3).await;
+        let [_, second, third] = site.wait_line(3).await.try_into().unwrap();
+        site.cluster.kill_all().unwrap();
+        match is_deleted {
+            true => fs::remove_dir_all(site.path("archive").join(second)).unwrap(),
+            false => site.make_cold(&second),
+        }
+        let head = Timeline::new(site.storage(), &third).head().unwrap();
+        let end = head.unwrap().end.unwrap();
+        let end = Timeline::new(site.storage(), &third).listed_end(end);
+        let to = end
+            .map(|it| format!("{}.{}", it.revision, it.index))
+            .unwrap();
+        site.restore(&format!("--timeline={third} --to={to} {BUMP} --take-over"))
+            .await;
+        site.wait_line(4).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_to_an_earlier_owner_gives_up_every_later_one() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    let second = site.wait_line(2).await.remove(1);
+    let folder = site.path("archive").join(&second);
+    site.hold_back_a_write_of(&folder).await;
+    site.suffer(Event::Loss, 3).await;
+    site.restore(&format!("--to=2 {BUMP} --take-over")).await;
+    let own = site.wait_line(4).await.remove(3);
+    copy(&site.path("whole"), &folder);
+    site.wait_outlived(&own, &second, 1_000_000_004).await;
+    site.wait_line(4).await;
+}
+
+#[tokio::test]
+async fn an_operator_names_the_owner_although_its_record_is_lost_and_a_former_one_is_cold() {
+    for restores in [false, true] {
+        let mut site = production().await;
+        site.suffer(Event::Loss, 2).await;
+        let [first, own] = site.wait_line(2).await.try_into().unwrap();
+        site.cluster.kill_all().unwrap();
+        site.make_cold(&first);
+        fs::remove_file(site.path("archive/owner.json")).unwrap();
+        if restores {
+            site.restore(&format!("--timeline={own} {BUMP} --take-over"))
+                .await;
+        } else {
+            site.run(&format!("archive take-over archive --timeline={own}"), 0);
+            site.cluster.start_all().unwrap();
+        }
+        wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    }
+}
