@@ -152,6 +152,23 @@ impl ClusterClock {
         is_steady.then(|| state.time(own))
     }
 
+    /// Whether [`Self::compared_now`] rests on most members' clocks, now or earlier.
+    pub fn is_agreed(&self) -> bool {
+        self.compared_now().is_some() && self.state.lock().backed(self.read_own()).is_some()
+    }
+
+    /// Whether `time` has come for certain: by the agreed time, or else by most members' clocks.
+    pub fn has_reached(&self, time: i64) -> bool {
+        let is_steady = self.compared_now().is_some();
+        let (state, own) = (self.state.lock(), self.read_own());
+        let has_reached = |it: &Estimate| it.time >= time;
+        let is_for_most = || {
+            let count = state.clocks(own).into_iter().filter(has_reached).count();
+            2 * count > 1 + state.peers_count
+        };
+        is_steady && (state.backed(own)).map_or_else(is_for_most, |it| has_reached(&it))
+    }
+
     /// The milliseconds by which this member's clock is ahead of the cluster's time. If it tells
     /// that time without most peers' support, those by which it is ahead of the nearest other.
     pub fn offset(&self) -> i64 {
@@ -326,6 +343,28 @@ mod tests {
             member.round(&Vec::from_iter(peers.iter().copied().map(Some)));
             let found = (member.stamp_error(), member.clock.offset());
             assert_eq!(found, (Some(error), offset), "{own} beside {peers:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_time_has_come_only_if_most_clocks_have_reached_it() {
+        for (own, peers, is_agreed, has_reached) in [
+            (2 * HOUR, &[][..], true, true),
+            (2 * HOUR, &[Some(0), Some(0)], true, false),
+            (0, &[Some(2 * HOUR), Some(2 * HOUR)], true, true),
+            (2 * HOUR, &[Some(0), None], false, false),
+            (2 * HOUR, &[None, None], false, false),
+            (2 * HOUR, &[Some(3 * HOUR), Some(0)], false, true),
+        ] {
+            let member = Member::new(own);
+            member.round(peers);
+            advance(PATIENCE).await;
+            member.round(peers);
+            let found = (member.clock.is_agreed(), member.clock.has_reached(HOUR));
+            assert_eq!(found, (is_agreed, has_reached), "{own} beside {peers:?}");
+            // The peers fall silent.
+            advance(PATIENCE).await;
+            assert_eq!(member.clock.has_reached(HOUR), has_reached);
         }
     }
 

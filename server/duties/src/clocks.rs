@@ -13,6 +13,10 @@ pub(super) async fn run(replica: Replica) {
     loop {
         tokio::join!(replica.compare_clocks(), sleep(INTERVAL));
         let ahead_ms = replica.clock.offset();
+        if ahead_ms == 0 && !replica.clock.is_agreed() {
+            // The peers are silent.
+            continue;
+        }
         match (std::mem::replace(&mut was_off, ahead_ms != 0), ahead_ms) {
             (false, 0) | (true, ..0 | 1..) => {}
             (false, _) => tracing::warn!(

@@ -396,7 +396,7 @@ impl Local {
         let (left, mut end) = (self.time_until(until), self.window_end.lock());
         end.take_if(|(known, _)| *known != until);
         // A clock that is behind would prolong the window, also after its correction.
-        if end.is_none() && self.clock.compared_now().is_some() && self.clock.offset() >= 0 {
+        if end.is_none() && self.clock.is_agreed() {
             *end = Some((until, now + left));
         }
         end.map(|(_, end)| left.max(end.duration_since(now)))

@@ -155,7 +155,9 @@ pub(super) async fn run(session: &Session) -> Infallible {
 
 async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()> {
     match session.window_left().as_millis() {
-        0 if !has_run_out_for_all(session) => {}
+        // After a restart of all members, the leader may have the only wrong clock and no majority
+        // to outvote it.
+        0 if !session.clock.has_reached(session.mark().way_back_until) => {}
         // The operator has agreed to an etcd without a fence only for this long.
         0 if Note::RollbackBegun.is_set(session) => {
             Note::ReverseReplication.write(session, "").await?
@@ -174,13 +176,6 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
         _ => {}
     }
     Ok(())
-}
-
-/// After a restart of all members, the leader may have the only wrong clock and no majority to
-/// outvote it. The end is final, so it waits for the nearest other clock too.
-fn has_run_out_for_all(session: &Session) -> bool {
-    let (now, ahead) = (session.clock.compared_now(), session.clock.offset().max(0));
-    now.is_some_and(|now| now.saturating_sub(ahead) >= session.mark().way_back_until)
 }
 
 /// Gives the rollback up rather than let its history stop this cluster's writes.
