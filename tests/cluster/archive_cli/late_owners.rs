@@ -8,7 +8,7 @@ use quoin_tests::{cluster::Options, wait};
 use super::clock::shift_clock;
 use super::fixture::{Site, wait_gauge};
 use super::latecomers::Event;
-use super::ownership::{BUMP, MANAGED, production};
+use super::ownership::{BUMP, MANAGED, production, start_and_write};
 use crate::wrong_data::copy;
 
 impl Site {
@@ -161,4 +161,71 @@ async fn an_operator_names_the_owner_although_its_record_is_lost_and_a_former_on
         }
         wait_gauge(&site.cluster, "owner", |it| it == 1).await;
     }
+}
+
+#[tokio::test]
+async fn an_owner_that_its_predecessor_has_seen_as_a_guest_is_late_nonetheless() {
+    for writes_on in [true, false] {
+        let mut site = production().await;
+        let mut next = site.prepare_other(&[]);
+        let member = next.founding_flags(0).unwrap().join(" ");
+        site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+        start_and_write(&mut next, "guest").await;
+        let [first, second] = site
+            .wait_roles(&["owner", "copy"])
+            .await
+            .try_into()
+            .unwrap();
+        site.wait_outlived(&first, &second, 1_000_000_003).await;
+        site.cluster.kill_all().unwrap();
+        let stale = fs::read(site.path("archive/owner.json")).unwrap();
+        site.run(&format!("archive take-over archive --timeline={second}"), 0);
+        next.kill_all().unwrap();
+        if writes_on {
+            start_and_write(&mut next, "owner").await;
+            next.kill_all().unwrap();
+        }
+        let folder = site.path("archive").join(&second);
+        fs::rename(&folder, site.path("whole")).unwrap();
+        fs::write(site.path("archive/owner.json"), stale).unwrap();
+        site.suffer(Event::Loss, 2).await;
+        fs::rename(site.path("whole"), &folder).unwrap();
+        site.wait_roles(&["former owner", "rival", "rival"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_take_over_accepts_no_owner_that_arrives_before_the_next_look() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    let [first, second] = site.wait_line(2).await.try_into().unwrap();
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::create_dir(site.path("archive")).unwrap();
+    site.lose_disk();
+    let own = site.wait_line(1).await.remove(0);
+    let [whole, archive] = ["whole", "archive"].map(|it| site.path(it));
+    fs::rename(whole.join(&first), archive.join(&first)).unwrap();
+    wait_gauge(&site.cluster, "owner", |it| it == 0).await;
+    site.cluster.terminate(0).await.unwrap();
+    site.run(&format!("archive take-over archive --timeline={own}"), 0);
+    fs::rename(whole.join(&second), archive.join(&second)).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_roles(&["copy", "rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_restore_into_the_past_of_the_owner_bypasses_nobody() {
+    let mut site = production().await;
+    site.restore(BUMP).await;
+    site.write(&["put who guest", "put who later"]).await;
+    site.restore(BUMP).await;
+    site.write(&["put who heir"]).await;
+    let all = Timeline::all(&site.storage()).unwrap();
+    let line = format!("archive take-over archive --timeline={}", all[2].id());
+    site.run(&line, 0);
+    let flags = "--to=1000000003 --bump-revision=3000000000 --mark-compacted --take-over";
+    let said = site.restore(flags).await;
+    assert!(!said.contains("has never seen"), "{said}");
+    site.wait_line(4).await;
 }

@@ -378,8 +378,9 @@ async fn a_wrong_clock_that_no_majority_outvotes_does_not_close_the_window() {
 #[tokio::test]
 async fn such_a_clock_does_not_end_reverse_replication_after_a_refused_rollback() {
     let (etcd, mut quoin) = trio(REPLICATING_CUT).await;
-    let _client = Watch::open(&etcd, 0, key("k")).await;
+    let client = Watch::open(&etcd, 0, key("k")).await;
     ctl(&quoin, "move back --yes").unwrap_err();
+    drop(client);
     restart_under_wrong_clock(&mut quoin, 1).await;
     ctl(&quoin, "put k replicated").unwrap();
     eventually(&etcd, "get k", "replicated").await;

@@ -14,8 +14,9 @@ pub(super) fn outlive(
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
     let line = owner.recent_line(own);
-    // An operator who has named the owner has preferred it to the timelines there.
-    let may_be_late = has_looked || owner.is_presumed;
+    // An operator's heir is preferred to the timelines that it finds. `archive take-over` records
+    // those itself, and an owner that has been a guest meanwhile has its earlier record.
+    let may_be_late = has_looked || owner.is_presumed || own.has_owned()?;
     // A forced start reports what its parent would have, and not a drill during the outage.
     let is_forced = !has_looked && owner.is_presumed && own.parent()?.is_some();
     let witness = line.get(usize::from(is_forced)).unwrap_or(own);

@@ -146,7 +146,7 @@ fn grown_end(
 }
 
 /// Whether `other` has been an owner or ran before `witness`, although `owner` does not list it,
-/// and none of the `formers` has known of it. Blocks.
+/// and none of the `formers` has seen its end. Blocks.
 ///
 /// # Errors
 /// The storage failed.
@@ -164,11 +164,25 @@ pub fn is_unknown_predecessor(
         return Ok(false);
     }
     for former in formers.iter().rev() {
-        if other.sibling(former).outlived()?.contains_key(other.id()) {
+        if has_outlasted(&other.sibling(former), other)? {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Whether `former` was the owner after the end of `other`. Two clusters that have run side by
+/// side, or have owned the archive in turns, know each other, so the ends decide.
+fn has_outlasted(former: &Timeline, other: &Timeline) -> Result<bool, Error> {
+    let covers = |seen: Outlived, it: &Timeline| match seen.get(it.id()) {
+        Some(&end) => Ok(it.listed_end(end)? <= end),
+        None => Ok::<_, Error>(false),
+    };
+    // The record of `other` may be in cold storage.
+    Ok(
+        covers(former.outlived()?, other)?
+            && !covers(other.outlived().unwrap_or_default(), former)?,
+    )
 }
 
 /// What the cluster of `restored` would report if it ran, and its heir can. Blocks.
@@ -184,6 +198,8 @@ pub fn latecomers_of(
     owner.is_presumed = true;
     let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
     // Timelines that never owned the archive may link the restored one to an owner.
+    let descends_from_restored =
+        |tip| (ancestors(tip, catalogs).iter()).any(|it| it.id() == restored.id());
     let ancestors = ancestors(restored, catalogs);
     let ids = ancestors.iter().map(|it| it.id());
     let links = Vec::from_iter(ids.take_while(|id| !is_owner(id)));
@@ -216,6 +232,8 @@ pub fn latecomers_of(
     let bypassed = Vec::from_iter(owners.iter().take_while(|id| !is_ancestor(id)));
     for other in catalogs.iter().filter(|it| !is_ancestor(it.id())) {
         let is_unseen = match bypassed.contains(&&other.id()) {
+            // The operator has chosen a point in that owner's past.
+            true if descends_from_restored(other) => false,
             true => !ancestors[..links.len()]
                 .iter()
                 .any(|it| it.has_seen(other.id())),
