@@ -45,6 +45,8 @@ struct State {
     /// This member's clock when the last conclusive round began.
     compared: Option<Reading>,
     undecided_since: Option<Instant>,
+    /// Most voters have answered in some round.
+    has_heard_quorum: bool,
     /// Each round is a lap.
     stopwatch: Stopwatch,
 }
@@ -116,6 +118,10 @@ impl State {
         })
     }
 
+    fn is_undisputed(&self, own: Reading) -> bool {
+        self.clocks(own).iter().all(|it| it.may_show(own.time))
+    }
+
     fn time(&self, own: Reading) -> i64 {
         self.backed(own).map_or(own.time, |it| it.time)
     }
@@ -152,21 +158,26 @@ impl ClusterClock {
         is_steady.then(|| state.time(own))
     }
 
-    /// Whether [`Self::compared_now`] rests on most members' clocks, now or earlier.
+    /// Whether [`Self::compared_now`] rests on most members' clocks, now or earlier, or on all that
+    /// a quorum has shown.
     pub fn is_agreed(&self) -> bool {
-        self.compared_now().is_some() && self.state.lock().backed(self.read_own()).is_some()
+        let is_steady = self.compared_now().is_some();
+        let (state, own) = (self.state.lock(), self.read_own());
+        let is_undisputed = state.has_heard_quorum && state.is_undisputed(own);
+        is_steady && (is_undisputed || state.backed(own).is_some())
     }
 
-    /// Whether `time` has come for certain: by the agreed time, or else by most members' clocks.
+    /// Whether `time` has come for certain: by the agreed time, or else by most of the clocks that
+    /// a quorum has shown. A learner that is down has no say.
     pub fn has_reached(&self, time: i64) -> bool {
         let is_steady = self.compared_now().is_some();
         let (state, own) = (self.state.lock(), self.read_own());
-        let has_reached = |it: &Estimate| it.time >= time;
         let is_for_most = || {
-            let count = state.clocks(own).into_iter().filter(has_reached).count();
-            2 * count > 1 + state.peers_count
+            let clocks = state.clocks(own);
+            let count = clocks.iter().filter(|it| it.time >= time).count();
+            state.has_heard_quorum && 2 * count > clocks.len()
         };
-        is_steady && (state.backed(own)).map_or_else(is_for_most, |it| has_reached(&it))
+        is_steady && (state.backed(own)).map_or_else(is_for_most, |it| it.time >= time)
     }
 
     /// The milliseconds by which this member's clock is ahead of the cluster's time. If it tells
@@ -225,14 +236,14 @@ impl ClusterClock {
         if turnout != Turnout::Minority {
             let is_recent = |it: &Reading| round.asked.duration_since(it.asked) < SILENCE_MAX;
             state.peers.retain(|_, it| is_recent(it));
+            state.has_heard_quorum = true;
         }
         let backed = state.backed(own);
-        // Among members of older releases, a wrong clock goes undisputed without being agreed on.
-        let is_undisputed = || state.clocks(own).iter().all(|it| it.may_show(own.time));
         let is_complete = state.absent_count == 0;
         let is_decided = match backed {
             Some(backed) => backed.asked >= round.asked,
-            None => is_complete && is_undisputed(),
+            // Among members of older releases, a wrong clock goes undisputed, but is not backed.
+            None => is_complete && state.is_undisputed(own),
         };
         if is_decided && turnout != Turnout::Minority {
             state.undecided_since = None;
@@ -366,6 +377,13 @@ mod tests {
             advance(PATIENCE).await;
             assert_eq!(member.clock.has_reached(HOUR), has_reached);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_only_voter_tells_the_time_while_its_learner_is_down() {
+        let clock = Member::new(HOUR).clock;
+        clock.end_round(clock.begin_round(&[1]), Turnout::Quorum);
+        assert!(clock.is_agreed() && clock.has_reached(HOUR));
     }
 
     #[tokio::test(start_paused = true)]

@@ -333,17 +333,17 @@ async fn a_clock_that_jumps_ahead_does_not_close_the_window() {
     force(&quoin, Verb::Back).await;
 }
 
-/// Three members that have replaced an etcd with the command `cut`.
-async fn trio(cut: &str) -> (Cluster, Cluster) {
+/// An etcd, and three members that follow it and have run `command`.
+async fn trio(command: &str) -> (Cluster, Cluster) {
     let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
     let started = moving::start_follower(Options::new(3).interposed(), &etcd.urls()).await;
     let quoin = started.unwrap();
-    ctl(&quoin, cut).unwrap();
+    ctl(&quoin, command).unwrap();
     (etcd, quoin)
 }
 
-/// Restarts all members. The leader's clock is `days` ahead, and the third member is late.
-async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
+/// Restarts two of the three members. The leader's clock is `days` ahead.
+async fn restart_two(quoin: &mut Cluster, days: i64) {
     quoin.kill_all().unwrap();
     let control = quoin.control(0).unwrap();
     control.shift_clock(days * 86_400_000_000_000).unwrap();
@@ -360,6 +360,11 @@ async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
         Err(format!("{moved:?}"))
     });
     leads.await.unwrap();
+}
+
+/// The same, and the third member follows late.
+async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
+    restart_two(quoin, days).await;
     // The leader waits ten seconds for the third clock, and looks at the window each second.
     let lease = grant(quoin, 13);
     eventually(quoin, &format!("lease timetolive {lease}"), "expired").await;
@@ -384,6 +389,26 @@ async fn such_a_clock_does_not_end_reverse_replication_after_a_refused_rollback(
     restart_under_wrong_clock(&mut quoin, 1).await;
     ctl(&quoin, "put k replicated").unwrap();
     eventually(&etcd, "get k", "replicated").await;
+}
+
+#[tokio::test]
+async fn a_cut_waits_until_a_majority_tells_which_clock_is_right() {
+    let (_etcd, mut quoin) = trio("move status --wait").await;
+    restart_two(&mut quoin, -1).await;
+    for is_expected in [true, false] {
+        let rehearsed = wait::until("the clocks' check", wait::DEADLINE, async || {
+            let rehearsal = ctl(&quoin, "move rehearse");
+            let is_met = match &rehearsal {
+                Ok(_) => !is_expected,
+                Err(said) => is_expected && said.contains("have no majority"),
+            };
+            is_met.then_some(()).ok_or(format!("{rehearsal:?}"))
+        });
+        rehearsed.await.unwrap();
+        if is_expected {
+            quoin.start_member(2).unwrap();
+        }
+    }
 }
 
 #[tokio::test]

@@ -36,6 +36,8 @@ const ATTEMPTS_MAX: u32 = 16;
 
 /// Sessions that a preflight check may need.
 const SESSIONS_MAX: u32 = 3;
+/// A smaller error is negligible beside a rollback window.
+const CLOCK_ERROR_SECONDS_MAX: u64 = 10;
 
 impl Verb {
     /// The leader begins a new session when it leaves a slow member of the source, which voids the
@@ -157,6 +159,15 @@ impl Verb {
             }
         };
         if let Some(text) = self.local.old_release_problem() {
+            self.note(Kind::Obstacle, text);
+        }
+        let error_seconds = self.local.clock.offset().unsigned_abs() / 1000;
+        if error_seconds > CLOCK_ERROR_SECONDS_MAX && !self.local.clock.is_agreed() {
+            let text = format!(
+                "the members' clocks differ by {error_seconds} s and have no majority, so the \
+                 rollback window may end that much early or late; start all members, and correct \
+                 the clocks"
+            );
             self.note(Kind::Obstacle, text);
         }
         let pace = Pace::estimate(&self.local, etcd).await?;
