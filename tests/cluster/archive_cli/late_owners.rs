@@ -144,6 +144,19 @@ async fn a_restore_to_an_earlier_owner_gives_up_every_later_one() {
 }
 
 #[tokio::test]
+async fn an_owner_that_an_operator_has_given_up_is_not_late_after_a_loss_of_the_record() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    site.restore("--to=2 --bump-revision=3000000000 --mark-compacted --take-over")
+        .await;
+    site.wait_line(3).await;
+    site.cluster.kill_all().unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_line(2).await;
+}
+
+#[tokio::test]
 async fn an_operator_names_the_owner_although_its_record_is_lost_and_a_former_one_is_cold() {
     for restores in [false, true] {
         let mut site = production().await;

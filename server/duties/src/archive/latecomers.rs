@@ -40,7 +40,7 @@ pub(super) fn outlive(
     let mut late = late_former()?;
     let moved = own.outlive_except(|other, has_moved| {
         if !has_moved {
-            if late.is_none() && has_passed_for_copy(other, witness, owner, chosen)? {
+            if late.is_none() && has_passed_for_copy(other, own, owner)? {
                 late = Some(other.id().to_owned());
             }
             return Ok(false);
@@ -72,18 +72,20 @@ fn formers(owner: &Owner) -> &[String] {
 }
 
 /// Whether `other` was outlived before the record of its ownership had arrived.
-fn has_passed_for_copy(
-    other: &Timeline,
-    witness: &Timeline,
-    owner: &Owner,
-    chosen: Option<&RestorePoint>,
-) -> Result<bool, Error> {
+fn has_passed_for_copy(other: &Timeline, own: &Timeline, owner: &Owner) -> Result<bool, Error> {
     // Its folder, or that of the owner that knew it, may be in cold storage.
-    Ok(!owner.has_listed(other.id())
+    let is_unknown = !owner.has_listed(other.id())
         && other.has_owned().unwrap_or(false)
-        && is_unknown_predecessor(other, witness, owner, formers(owner)).unwrap_or(false)
-        && (owner.is_presumed || has_operator_missed(other, chosen)?)
-        && !other.bases()?.is_empty())
+        && is_unknown_predecessor(other, own, owner, formers(owner)).unwrap_or(false);
+    if !is_unknown || other.bases()?.is_empty() {
+        return Ok(false);
+    }
+    // An operator's choice outlasts a loss of `owner.json`, after which every owner is presumed.
+    let chosen = RestorePoint::of(own).unwrap_or_default();
+    match chosen.filter(|it| it.listing.is_some()) {
+        Some(chosen) => has_operator_missed(other, Some(&chosen)),
+        None => Ok(owner.is_presumed),
+    }
 }
 
 /// Makes the list of the heir `own` before it begins. Its first base can take long, and what is
