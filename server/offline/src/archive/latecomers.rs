@@ -179,10 +179,8 @@ fn has_outlasted(former: &Timeline, other: &Timeline) -> Result<bool, Error> {
         None => Ok::<_, Error>(false),
     };
     // The record of `other` may be in cold storage.
-    Ok(
-        covers(former.outlived()?, other)?
-            && !covers(other.outlived().unwrap_or_default(), former)?,
-    )
+    let seen_by_other = other.outlived().unwrap_or_default();
+    Ok(covers(former.outlived()?, other)? && !covers(seen_by_other, former)?)
 }
 
 /// What the cluster of `restored` would report if it ran, and its heir can. Blocks.
@@ -198,10 +196,7 @@ pub fn latecomers_of(
     owner.is_presumed = true;
     let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
     // Timelines that never owned the archive may link the restored one to an owner.
-    let descends_from_restored =
-        |tip| (ancestors(tip, catalogs).iter()).any(|it| it.id() == restored.id());
-    let ancestors = ancestors(restored, catalogs);
-    let ids = ancestors.iter().map(|it| it.id());
+    let ids = ancestors(restored, catalogs).into_iter().map(Catalog::id);
     let links = Vec::from_iter(ids.take_while(|id| !is_owner(id)));
     // The heir looks no further back, and the operator gives up the owners after `restored`.
     let watched = owner.line.iter().rev().map(String::as_str);
@@ -225,20 +220,33 @@ pub fn latecomers_of(
             late.push(found);
         }
     }
-    // Only an owner reports an older timeline. A drill after its loss is none.
-    let witness = open(owners.first().unwrap_or(&restored.id()));
+    late.extend(strangers_to(restored, catalogs, &owner, &owners)?);
+    Ok(late)
+}
+
+/// The timelines that the past of `restored` has never seen. `watched` are the owners that came
+/// before it, newest first.
+fn strangers_to(
+    restored: &Catalog,
+    catalogs: &[Catalog],
+    owner: &Owner,
+    watched: &[&str],
+) -> Result<Vec<Latecomer>, Error> {
+    let past = ancestors(restored, catalogs);
+    let is_among = |all: &[&Catalog], id: &str| all.iter().any(|it| it.id() == id);
     // The restored timeline may have branched off before the last owners, without knowing them.
-    let is_ancestor = |id: &str| ancestors.iter().any(|it| it.id() == id);
-    let bypassed = Vec::from_iter(owners.iter().take_while(|id| !is_ancestor(id)));
-    for other in catalogs.iter().filter(|it| !is_ancestor(it.id())) {
+    let bypassed = Vec::from_iter(watched.iter().take_while(|id| !is_among(&past, id)));
+    let links = (past.iter()).take_while(|it| owner.line.iter().all(|id| id != it.id()));
+    // Only an owner reports an older timeline. A drill after its loss is none.
+    let witness = (restored.timeline).sibling(watched.first().unwrap_or(&restored.id()));
+    let mut late = Vec::new();
+    for other in catalogs.iter().filter(|it| !is_among(&past, it.id())) {
         let is_unseen = match bypassed.contains(&&other.id()) {
             // The operator has chosen a point in that owner's past.
-            true if descends_from_restored(other) => false,
-            true => !ancestors[..links.len()]
-                .iter()
-                .any(|it| it.has_seen(other.id())),
+            true if is_among(&ancestors(other, catalogs), restored.id()) => false,
+            true => !links.clone().any(|it| it.has_seen(other.id())),
             false if other.role <= Role::Owner => false,
-            false => is_unknown_predecessor(&other.timeline, &witness, &owner, &owner.line)?,
+            false => is_unknown_predecessor(&other.timeline, &witness, owner, &owner.line)?,
         };
         if is_unseen {
             let (after, end) = (Position::default(), other.end());
