@@ -66,13 +66,25 @@ pub(super) fn kept_files(member: &Path, log: &Path) -> [KeptFile; 3] {
 }
 
 /// Runs until the log is gone, and reports that to `failed`. The backend reports its own failure.
-pub(super) async fn run(
+pub(super) fn run(
+    log: LogStore,
+    backend: Backend,
+    kept: [KeptFile; 3],
+    failed: watch::Sender<Option<String>>,
+) -> impl Future<Output = ()> {
+    let mut state = FileCheck::new(backend.clone());
+    // The first check learns the inodes, and a busy host may delay the task until clients write.
+    state.run();
+    repeat(state, log, backend, kept, failed)
+}
+
+async fn repeat(
+    mut state: FileCheck,
     log: LogStore,
     backend: Backend,
     mut kept: [KeptFile; 3],
     failed: watch::Sender<Option<String>>,
 ) {
-    let mut state = FileCheck::new(backend.clone());
     loop {
         let (log, backend) = (log.clone(), backend.clone());
         let checked = blocking::spawn(move || {
