@@ -473,7 +473,9 @@ async fn a_member_that_cannot_read_a_block_serves_until_another_one_leads() {
     let (mut cluster, sound) = start_marked(&[]).await;
     let (first, last) = ((sound + 1) % 3, (sound + 2) % 3);
     cluster.terminate(first).await.unwrap();
-    start_damaged(&mut cluster, first).await;
+    // Beside a sound leader, its scrub may take it out of service before it has served a read.
+    flip_stored_bit(&cluster, first, false);
+    cluster.start_member(first).unwrap();
     wait_quarantined(&cluster, first).await;
 
     // The only one that is left to serve.

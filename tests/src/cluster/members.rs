@@ -118,11 +118,19 @@ impl Cluster {
     /// The call is refused, or the cluster does not become healthy.
     pub async fn remove_member(&self, through: usize, position: usize) -> Result<Vec<Member>> {
         let id = self.member_id(through, position).await?;
+        let mut calls_count = 0;
         let removed = patiently("a member to be removed", async || {
+            calls_count += 1;
             let request = MemberRemoveRequest { id };
             self.client(through)?.member_remove(request).await
         });
-        Ok(removed.await?.members)
+        match removed.await {
+            // A call that met an election has taken effect without an answer.
+            Err(Error::Refused { code, .. }) if code == Code::NotFound && calls_count > 1 => {
+                self.members(through).await
+            }
+            removed => Ok(removed?.members),
+        }
     }
 
     /// Gives a learner a vote by a call to the member at `through`, once it has
