@@ -406,7 +406,7 @@ impl Local {
         Duration::from_millis(u64::try_from(time.saturating_sub(self.clock.now())).unwrap_or(0))
     }
 
-    /// Takes the leader's [`Self::steady_window_left`], because this member's wall clock may be wrong.
+    /// Takes the leader's [`Self::steady_window_left`], because this wall clock may be wrong.
     pub(crate) fn adopt_window(&self, until: i64, left: Duration) {
         *self.window_end.lock() = Some((until, Instant::now() + left));
     }
