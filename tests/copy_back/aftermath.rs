@@ -1,0 +1,148 @@
+//! The time after the disaster. Nobody waits for the copy, and the operator names no timeline
+//! once production's can be seen, and so accepts no loss.
+
+use rand::RngExt;
+
+use crate::{copier::Copier, host::Keys, world::World};
+
+const STEPS_DURING_COPY_MAX: usize = 3;
+const STEPS_AFTER_COPY_MAX: usize = 2;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    EmptyStart,
+    Restore,
+    ForcedStart,
+    Restart,
+    /// A volume of an earlier time returns.
+    OldVolume,
+    /// The operator names the timeline of the member.
+    TakeOver,
+    /// The operator restores any timeline by its name.
+    RestoreByName,
+}
+
+const STEPS: [Step; 12] = {
+    use Step::*;
+    [
+        EmptyStart,
+        EmptyStart,
+        EmptyStart,
+        Restore,
+        Restore,
+        ForcedStart,
+        Restart,
+        OldVolume,
+        OldVolume,
+        TakeOver,
+        TakeOver,
+        RestoreByName,
+    ]
+};
+
+/// What a client and a monitoring system have seen of a member that serves.
+struct Served {
+    is_right: bool,
+    is_sound: bool,
+}
+
+/// Returns whether a cluster has reported a sound backup of wrong data before the copy was
+/// complete. Only such a run puts the detection of late objects to the test.
+pub(crate) async fn live(world: &mut World) -> bool {
+    let (mut copier, lost) = (Copier::new(world), world.wanted.clone());
+    let (mut served, mut was_misled) = (None::<Served>, false);
+    for _ in 0..world.random.random_range(1..=STEPS_DURING_COPY_MAX) {
+        copier.copy_some(world);
+        served = step(world, served.is_some()).await;
+        was_misled |= served
+            .as_ref()
+            .is_some_and(|it| it.is_sound && !it.is_right);
+        if world.random.random_ratio(1, 3) {
+            world.tell("  stops");
+            world.host().kill();
+        }
+    }
+    copier.finish(world);
+    for count in 0..=world.random.random_range(0..=STEPS_AFTER_COPY_MAX) {
+        // A member that was stopped has not seen the rest, so the next step must find it.
+        served = match count == 0 && world.host().runs() {
+            true => serve(world).await,
+            false => step(world, served.is_some()).await,
+        };
+        if served.as_ref().is_some_and(|it| !it.is_right) {
+            assert!(world.host().settles_at(false).await, "false health");
+        }
+    }
+    if world.random.random_ratio(1, 4) {
+        repair(world, &lost).await;
+    }
+    was_misled
+}
+
+/// `None` if the member then waits for an operator.
+async fn step(world: &mut World, has_data: bool) -> Option<Served> {
+    let listed = world.timelines();
+    // An operator who can see a part of production's timeline may give up the rest.
+    let may_decide = !listed.contains(&world.timeline);
+    let own = world.host().timeline().filter(|_| has_data && may_decide);
+    let step = match world.pick(&STEPS) {
+        Step::ForcedStart | Step::Restart if !has_data => Step::EmptyStart,
+        Step::TakeOver if own.is_none() => Step::EmptyStart,
+        Step::RestoreByName if listed.is_empty() || !may_decide => Step::Restore,
+        step => step,
+    };
+    world.tell(format!("{step:?}"));
+    // If quoinctl refuses a restore, a supervisor starts the empty member.
+    match step {
+        Step::EmptyStart => world.lose_volume(),
+        Step::Restore => drop(world.replace("archive --take-over")),
+        Step::RestoreByName => {
+            let id = world.pick(&listed);
+            world.replace(&format!("archive --take-over --timeline={id}"));
+        }
+        Step::ForcedStart => world.host().force(),
+        Step::Restart => world.host().kill(),
+        Step::OldVolume => world.mount_old_volume(),
+        Step::TakeOver => drop(world.take_over(&own.unwrap())),
+    }
+    world.host().start(&[]);
+    serve(world).await
+}
+
+/// A client writes to the member, unless that waits for an operator.
+async fn serve(world: &mut World) -> Option<Served> {
+    let is_hasty = world.random.random_ratio(1, 5);
+    let Some(mut keys) = world.host().keys_unless_waiting().await else {
+        world.tell("  waits");
+        return None;
+    };
+    let key = world.new_name("late");
+    world.host().write(&key).await;
+    let is_sound = !is_hasty && world.host().becomes_sound().await;
+    let is_right = is_right(&keys, &world.wanted);
+    let (own, all) = (world.host().timeline(), world.timelines().join(" "));
+    world.tell(format!(
+        "  right: {is_right}, sound: {is_sound}, {own:?} of {all}"
+    ));
+    if is_right && is_sound {
+        keys.insert(key);
+        world.wanted = keys;
+    }
+    Some(Served { is_right, is_sound })
+}
+
+/// The writes of a cluster that never was production may stay or go.
+fn is_right(keys: &Keys, wanted: &Keys) -> bool {
+    let mut others = keys.difference(wanted);
+    keys.is_superset(wanted) && others.all(|it| it.starts_with("late"))
+}
+
+/// The operator names production's timeline, after which all is well again.
+async fn repair(world: &mut World, lost: &Keys) {
+    world.tell("the operator repairs");
+    let arguments = format!("archive --take-over --timeline={}", world.timeline);
+    assert!(world.replace(&arguments));
+    world.host().start(&[]);
+    assert!(is_right(&world.host().keys().await, lost));
+    assert!(world.host().settles_at(true).await, "the repair has failed");
+}
