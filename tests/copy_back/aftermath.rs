@@ -118,7 +118,7 @@ async fn serve(world: &mut World) -> Option<Served> {
     };
     let key = world.new_name("late");
     world.host().write(&key).await;
-    let is_sound = !is_hasty && world.host().becomes_sound().await;
+    let is_sound = !is_hasty && world.host().is_sound_at_first().await;
     let is_right = is_right(&keys, &world.wanted);
     let (own, all) = (world.host().timeline(), world.timelines().join(" "));
     world.tell(format!(

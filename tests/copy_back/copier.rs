@@ -17,6 +17,7 @@ enum Order {
     RecordsFirst,
     RecordsLast,
     RandomFolders,
+    ProductionLast,
     RandomFiles,
 }
 
@@ -41,13 +42,21 @@ impl Copier {
         let (whole, archive) = (world.path("whole"), world.path("archive"));
         let _ = fs::remove_dir_all(&archive);
         fs::create_dir(&archive).unwrap();
-        if world.random.random_ratio(1, 3) {
+        if world.random.random_ratio(2, 5) {
             world.tell("the mirror is back");
             copy_all(&world.path("mirror"), &archive);
         }
-        let orders = [Name, Name, NameReversed, Age, RecordsFirst, RecordsLast];
-        let order =
-            world.pick(&[&orders[..], &[RandomFolders, RandomFolders, RandomFiles]].concat());
+        let order = match world.random.random() {
+            true => world.pick(&[Name, RandomFolders, ProductionLast, ProductionLast]),
+            false => world.pick(&[
+                Name,
+                NameReversed,
+                Age,
+                RecordsFirst,
+                RecordsLast,
+                RandomFiles,
+            ]),
+        };
         let overwrite = world.pick(&[Overwrite::Never, Overwrite::IfOlder, Overwrite::Always]);
         world.tell(format!("the copy goes by {order:?}, {overwrite:?}"));
         let mut left = names(&whole);
@@ -58,10 +67,16 @@ impl Copier {
             Age => left.sort_by_key(|it| modified(&whole.join(it))),
             RecordsFirst => left.sort_by_key(|it| !is_record(it)),
             RecordsLast => left.sort_by_key(is_record),
-            RandomFolders => {
+            RandomFolders | ProductionLast => {
                 let mut folders = Vec::from_iter(left.chunk_by(|a, b| is_same_folder(a, b)));
                 folders.shuffle(&mut world.random);
                 left = folders.concat();
+                if matches!(order, ProductionLast) {
+                    // The records at the top name production too.
+                    left.sort_by_key(|it| {
+                        it.starts_with(&world.timeline) || it.iter().count() == 1
+                    });
+                }
             }
             RandomFiles => left.shuffle(&mut world.random),
         }

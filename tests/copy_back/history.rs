@@ -18,6 +18,7 @@ enum Event {
     RestoreOfPoint,
     RestoreOfFormerOwner,
     RestoreOfFile,
+    Recovery,
     /// A copy runs beside production for a while.
     Drill,
     /// The operator names a drill's timeline, and then production's again.
@@ -30,7 +31,7 @@ enum Event {
     LostOwnerRecord,
 }
 
-const EVENTS: [Event; 13] = {
+const EVENTS: [Event; 14] = {
     use Event::*;
     [
         Loss,
@@ -40,6 +41,7 @@ const EVENTS: [Event; 13] = {
         RestoreOfPoint,
         RestoreOfFormerOwner,
         RestoreOfFile,
+        Recovery,
         Drill,
         MistakenOwner,
         Move,
@@ -106,6 +108,7 @@ async fn suffer(world: &mut World, event: Event, formers: &mut Formers) {
             assert!(world.quoinctl(&format!("archive extract archive {file}")));
             restore(world, &file);
         }
+        Event::Recovery => world.recover(),
         Event::Drill | Event::MistakenOwner | Event::Move => return copy(world, event).await,
         Event::Confirmation => return confirm(world),
         Event::DeletedFolder => {
@@ -121,7 +124,7 @@ async fn suffer(world: &mut World, event: Event, formers: &mut Formers) {
             fs::remove_file(world.path("archive/owner.json")).unwrap();
             world.host().start(&[]);
             // The other records prove no owner if two timelines have seen each other.
-            if before.len() > 1 && !world.host().stays_sound().await {
+            if before.len() > 1 && !world.host().is_sound_at_first().await {
                 confirm(world);
             }
             return;
@@ -129,7 +132,7 @@ async fn suffer(world: &mut World, event: Event, formers: &mut Formers) {
     }
     world.host().start(&[]);
     world.timeline = new_timeline(world, &before).await;
-    if matches!(event, Event::RestoreOfFile) {
+    if matches!(event, Event::RestoreOfFile | Event::Recovery) {
         confirm(world);
     }
 }
@@ -139,7 +142,12 @@ fn restore(world: &mut World, arguments: &str) {
 }
 
 fn confirm(world: &mut World) {
-    assert!(world.take_over(&world.timeline.clone()));
+    name(world, &world.timeline.clone());
+}
+
+/// The command asks to be repeated if a leader has written the owner at the same moment.
+fn name(world: &mut World, id: &str) {
+    assert!((0..3).any(|_| world.take_over(id)));
 }
 
 /// Other hosts run a restore of the archive beside production.
@@ -165,7 +173,7 @@ async fn copy(world: &mut World, event: Event) {
     world.host().write(&key).await;
     let is_named = matches!(event, Event::MistakenOwner);
     if is_named {
-        assert!(world.take_over(&id));
+        name(world, &id);
     }
     world.host().kill();
     world.go_back();

@@ -6,13 +6,16 @@ use quoin_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{http, wait};
 use serde_json::Value;
+use tokio::time::sleep;
 
 pub(crate) type Keys = BTreeSet<String>;
 
-/// An empty member that has not served after this time, and has logged why, waits for an operator.
-const WAITING: Duration = Duration::from_secs(3);
-/// Three looks of the leader. A state that has lasted as long is no transition.
-const STEADY: Duration = Duration::from_millis(1800);
+/// An empty member that has refused the archive reads it again within this time.
+const WAITING: Duration = Duration::from_secs(2);
+/// The leader looks at the other timelines after six intervals.
+const LOOK: Duration = Duration::from_millis(600);
+/// The harness's own pause would leave too little of the processors to twenty members.
+const POLL: Duration = Duration::from_millis(100);
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
 
 pub(crate) struct Host {
@@ -24,7 +27,9 @@ impl Host {
     pub(crate) fn new(archive: &Path) -> Self {
         let url = format!("--archive=file://{}", archive.display());
         let flags = [&url, "--archive-interval=100ms", "--manage-membership"];
-        let options = Options::new(1).interposed().flags(flags);
+        // An empty member listens for a few election timeouts before it reads the archive.
+        let timing = ["--heartbeat-interval=30", "--election-timeout=300"];
+        let options = Options::new(1).interposed().flags(flags).flags(timing);
         Self {
             cluster: Cluster::prepare(options).unwrap(),
             token: "first".into(),
@@ -70,13 +75,21 @@ impl Host {
         self.cluster.logs().remove(0).1
     }
 
-    /// The timeline of which the leader has last logged whether it owns the archive.
-    pub(crate) fn timeline(&self) -> Option<String> {
-        let log = self.log();
-        let mut lines = log.lines().rev().take_while(|it| !it.contains("Running: "));
-        let line = lines.find(|it| it.contains(" own") && it.contains("\"timeline\""))?;
-        let fields: Value = serde_json::from_str(line).ok()?;
+    /// The timeline of which the running member has logged whether it owns the archive.
+    pub(crate) fn timeline(&mut self) -> Option<String> {
+        let output = self.cluster.process(0).ok()?.output();
+        let is_verdict = |it: &&str| it.contains("ownership.rs") && it.contains("\"timeline\"");
+        let fields: Value = serde_json::from_str(output.lines().rfind(is_verdict)?).ok()?;
         Some(fields["timeline"].as_str()?.to_owned())
+    }
+
+    /// Until its first look, a member reports what it knew before its start, or nothing.
+    async fn wait_look(&mut self) {
+        let looked = wait::until("a look", wait::DEADLINE, async || {
+            sleep(POLL).await;
+            self.timeline().ok_or("none")
+        });
+        looked.await.unwrap();
     }
 
     /// `None` if the member waits for an operator.
@@ -84,8 +97,8 @@ impl Host {
         let started = Instant::now();
         let known = wait::until("a start", wait::DEADLINE, async || {
             let keys = self.read().await;
-            let output = self.cluster.process(0).unwrap().output();
-            let waits = started.elapsed() > WAITING && output.contains("not a member; waiting");
+            let member = self.cluster.process(0).unwrap();
+            let waits = started.elapsed() > WAITING && is_refusal(&member.output());
             keys.map(Some).or_else(|it| waits.then_some(None).ok_or(it))
         });
         known.await.unwrap()
@@ -97,6 +110,7 @@ impl Host {
     }
 
     async fn read(&self) -> Result<Keys, tonic::Status> {
+        sleep(POLL).await;
         let all = RangeRequest {
             key: vec![0].into(),
             range_end: vec![0].into(),
@@ -123,6 +137,7 @@ impl Host {
 
     async fn wait_archived(&self, revision: i64) {
         let archived = wait::until("an upload", wait::DEADLINE, async || {
+            sleep(POLL).await;
             let archived = self.gauge("revision").await;
             (archived >= revision).then_some(()).ok_or(archived)
         });
@@ -134,31 +149,22 @@ impl Host {
         self.gauge("owner").await == 1 && self.gauge("check_failing").await == 0
     }
 
-    /// Whether the next few looks make [`Self::is_sound`] true.
-    pub(crate) async fn becomes_sound(&self) -> bool {
-        let sound = wait::until("a look", STEADY, async || {
-            tokio::time::sleep(STEADY / 12).await;
-            self.is_sound().await.then_some(()).ok_or(false)
-        });
-        sound.await.is_ok()
-    }
-
-    /// [`Self::is_sound`] after the first looks of a member that has just been started.
-    pub(crate) async fn stays_sound(&self) -> bool {
-        self.keys().await;
-        tokio::time::sleep(2 * STEADY).await;
+    /// [`Self::is_sound`], once the result of the first look has reached the metrics.
+    pub(crate) async fn is_sound_at_first(&mut self) -> bool {
+        self.wait_look().await;
+        sleep(LOOK).await;
         self.is_sound().await
     }
 
-    /// Whether [`Self::is_sound`] comes to rest at `expected`.
-    pub(crate) async fn settles_at(&self, expected: bool) -> bool {
-        let mut since = Instant::now();
+    /// Whether [`Self::is_sound`] comes to be `expected` for three looks in a row.
+    pub(crate) async fn settles_at(&mut self, expected: bool) -> bool {
+        self.wait_look().await;
+        let mut count = 0;
         let settled = wait::until("a steady state", wait::DEADLINE, async || {
-            tokio::time::sleep(STEADY / 6).await;
-            if self.is_sound().await != expected {
-                since = Instant::now();
-            }
-            (since.elapsed() >= STEADY).then_some(()).ok_or(!expected)
+            sleep(LOOK).await;
+            let is_sound = self.is_sound().await;
+            count = if is_sound == expected { count + 1 } else { 0 };
+            (count == 3).then_some(()).ok_or(is_sound)
         });
         settled.await.is_ok()
     }
@@ -168,4 +174,11 @@ impl Host {
         let value = http::metric(port, &format!("quoin_archive_{name}")).await;
         value.unwrap() as i64
     }
+}
+
+/// Whether the member's last reason to wait is none that passes by itself.
+fn is_refusal(output: &str) -> bool {
+    let reason = output.lines().rfind(|it| it.contains("member; waiting"));
+    let passing = ["has just started", "\"reading ", "\"restoring "];
+    reason.is_some_and(|reason| !passing.iter().any(|it| reason.contains(it)))
 }

@@ -175,6 +175,16 @@ impl World {
         self.quoinctl(&format!("snapshot restore {arguments} {member} {bump}"))
     }
 
+    /// Makes the member anew from its own volume.
+    pub(crate) fn recover(&mut self) {
+        self.lose_volume();
+        let volume = self.volumes.last().unwrap().path.display().to_string();
+        let member = self.host().founding_flags();
+        let is_known = |it: &&str| !it.starts_with("--initial-cluster");
+        let member = Vec::from_iter(member.split(' ').filter(is_known)).join(" ");
+        assert!(self.quoinctl(&format!("recover --apply {volume} {member}")));
+    }
+
     pub(crate) fn take_over(&mut self, timeline: &str) -> bool {
         self.quoinctl(&format!("archive take-over archive --timeline={timeline}"))
     }

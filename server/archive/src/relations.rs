@@ -269,7 +269,15 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn outlived(&self) -> Result<Outlived, Error> {
-        Ok(document::read(self.storage(), &self.document("outlived"))?.unwrap_or_default())
+        Ok(self.recorded_outlived()?.unwrap_or_default())
+    }
+
+    /// [`Self::outlived`], or `None` before the timeline's first look as the owner.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn recorded_outlived(&self) -> Result<Option<Outlived>, Error> {
+        document::read(self.storage(), &self.document("outlived"))
     }
 
     /// Whether this timeline has owned the archive, whatever `owner.json` says by now. Before
@@ -321,8 +329,7 @@ impl Timeline {
         lists_all: bool,
         mut is_spared: impl FnMut(&Self, bool) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
-        let name = self.document("outlived");
-        let recorded: Option<Outlived> = document::read(self.storage(), &name)?;
+        let recorded = self.recorded_outlived()?;
         let is_recorded = recorded.is_some();
         let (mut outlived, mut moved) = (recorded.unwrap_or_default(), Vec::new());
         // A short listing must not hide a timeline that is known to be there.
@@ -343,7 +350,7 @@ impl Timeline {
             }
         }
         if !moved.is_empty() || !is_recorded {
-            document::write(self.storage(), &name, &outlived)?;
+            document::write(self.storage(), &self.document("outlived"), &outlived)?;
         }
         Ok(moved)
     }

@@ -118,6 +118,11 @@ impl State {
         })
     }
 
+    /// Whether this member's clock has neither started nor jumped since the last round.
+    fn is_steady(&self, own: Reading) -> bool {
+        (self.compared).is_some_and(|it| it.estimate(own.answered).may_show(own.time))
+    }
+
     fn is_undisputed(&self, own: Reading) -> bool {
         self.clocks(own).iter().all(|it| it.may_show(own.time))
     }
@@ -154,30 +159,27 @@ impl ClusterClock {
     /// machines were suspended, the jump is right, and the readings of the peers lag.
     pub fn compared_now(&self) -> Option<i64> {
         let (state, own) = (self.state.lock(), self.read_own());
-        let is_steady = state.compared?.estimate(own.answered).may_show(own.time);
-        is_steady.then(|| state.time(own))
+        state.is_steady(own).then(|| state.time(own))
     }
 
     /// Whether [`Self::compared_now`] rests on most members' clocks, now or earlier, or on all that
     /// a quorum has shown.
     pub fn is_agreed(&self) -> bool {
-        let is_steady = self.compared_now().is_some();
         let (state, own) = (self.state.lock(), self.read_own());
         let is_undisputed = state.has_heard_quorum && state.is_undisputed(own);
-        is_steady && (is_undisputed || state.backed(own).is_some())
+        state.is_steady(own) && (is_undisputed || state.backed(own).is_some())
     }
 
     /// Whether `time` has come for certain: by the agreed time, or else by most of the clocks that
     /// a quorum has shown. A learner that is down has no say.
     pub fn has_reached(&self, time: i64) -> bool {
-        let is_steady = self.compared_now().is_some();
         let (state, own) = (self.state.lock(), self.read_own());
         let is_for_most = || {
             let clocks = state.clocks(own);
             let count = clocks.iter().filter(|it| it.time >= time).count();
             state.has_heard_quorum && 2 * count > clocks.len()
         };
-        is_steady && (state.backed(own)).map_or_else(is_for_most, |it| it.time >= time)
+        state.is_steady(own) && (state.backed(own)).map_or_else(is_for_most, |it| it.time >= time)
     }
 
     /// The milliseconds by which this member's clock is ahead of the cluster's time. If it tells

@@ -11,7 +11,7 @@ use quoin_state::moving::{Announcement, MoveStep};
 use quoin_store::mvcc::change_set::Change;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, Result, within};
+use crate::error::{Error, Result};
 use crate::member::{Local, TICK};
 use crate::tail::Tail;
 use crate::users::{FeedChanges, Users};
@@ -37,7 +37,7 @@ pub(crate) async fn open(
     after: Option<i64>,
 ) -> Result<impl Stream<Item = Result<FeedResponse>>> {
     // A lagging member would send older leases and users than the standby has.
-    confirm(&local).await?;
+    local.confirm().await?;
     let breaks_count = local.mark().breaks_count;
     if matches!(local.phase(), MovePhase::Seeding | MovePhase::Deposed) {
         let heir = rival::heir(&local.mark()).map(|it| it.cluster_id);
@@ -71,7 +71,7 @@ impl Sender {
         }
         // Ends the stream on a member that is cut off, so that the standby asks another.
         if self.confirmed.elapsed() > TICK {
-            confirm(local).await?;
+            local.confirm().await?;
             self.confirmed = Instant::now();
         }
         let changes;
@@ -110,7 +110,7 @@ pub(crate) async fn hear(
     standby: AnnounceRequest,
     promotion: Option<u64>,
 ) -> Result<AnnounceResponse> {
-    confirm(local).await?;
+    local.confirm().await?;
     if writer::is_question(&standby) {
         return writer::answer(local, &standby).await;
     }
@@ -176,7 +176,7 @@ async fn answer(
     local.moving.hear_standby();
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.
-    confirm(local).await?;
+    local.confirm().await?;
     let position = local.store.read().position();
     Ok(AnnounceResponse {
         instance: mark.instance,
@@ -185,8 +185,4 @@ async fn answer(
         revision: position.revision,
         index: position.index,
     })
-}
-
-async fn confirm(local: &Local) -> Result<()> {
-    Ok(within(local.proposer.timeout(), "a quorum", local.gate.pass()).await??)
 }

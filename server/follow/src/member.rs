@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::error::{Error, Result, TWO_CLUSTERS};
+use crate::error::{Error, Result, TWO_CLUSTERS, within};
 use crate::notes::Note;
 use crate::source::{Connection, Link, Source, Spool, has_same_auth, lull::Lull};
 
@@ -118,6 +118,7 @@ pub(crate) enum Concern {
     OldRelease,
     Silence,
     Unrecorded,
+    Clocks,
 }
 
 /// Shows long work in the status until it is dropped.
@@ -400,6 +401,11 @@ impl Local {
             *end = Some((until, now + left));
         }
         end.map(|(_, end)| left.max(end.duration_since(now)))
+    }
+
+    /// Passes the read barrier, after which the mark is the cluster's present one.
+    pub(crate) async fn confirm(&self) -> Result<()> {
+        Ok(within(self.proposer.timeout(), "a quorum", self.gate.pass()).await??)
     }
 
     fn time_until(&self, time: i64) -> Duration {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoin_base::error_chain::error_chain;
 use quoin_state::moving::MoveMark;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, STRANGER_ADVICE};
 use crate::likeness;
@@ -65,7 +65,12 @@ pub(crate) async fn run(local: &Local) {
             .filter(|it| is_split(it) || is_unreported && failed_at.is_some());
         let problem = lasting.map(|error| match error {
             Error::SplitSource(_) => error.to_string(),
-            Error::OtherCluster { .. } => format!("{error}; {STRANGER_ADVICE}"),
+            Error::OtherCluster { .. } => {
+                format!(
+                    "as member {:x} sees it, {error}; {STRANGER_ADVICE}",
+                    local.member_id
+                )
+            }
             _ => format!(
                 "member {:x} cannot make a new connection to most of --follow, which an \
                  election, a switchover or etcd's fence needs, so {advice}: {}",
@@ -87,6 +92,5 @@ pub(crate) async fn run(local: &Local) {
 
 /// A member that replays its log passes through the marks of earlier sources.
 async fn is_current(local: &Local, mark: &MoveMark) -> bool {
-    let passed = timeout(local.proposer.timeout(), local.gate.pass()).await;
-    matches!(passed, Ok(Ok(_))) && local.mark().source == mark.source
+    local.confirm().await.is_ok() && local.mark().source == mark.source
 }

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use quoin_archive::Timeline;
+use quoin_archive::{Owner, Timeline};
 use quoin_tests::{cluster::Options, wait};
 
 use super::clock::shift_clock;
 use super::fixture::{Site, wait_gauge};
-use super::latecomers::Event;
-use super::ownership::{BUMP, MANAGED, production, start_and_write};
+use super::latecomers::{Event, stopped_beside_production};
+use super::ownership::{BUMP, MANAGED, drill, production, start_and_write};
 use crate::wrong_data::copy;
 
 impl Site {
@@ -241,4 +241,119 @@ async fn a_restore_into_the_past_of_the_owner_bypasses_nobody() {
     let said = site.restore(flags).await;
     assert!(!said.contains("has never seen"), "{said}");
     site.wait_line(4).await;
+}
+
+#[tokio::test]
+async fn an_owner_whose_folder_was_missing_at_a_restore_is_late_for_the_next_one() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    let [first, second] = site.wait_line(2).await.try_into().unwrap();
+    site.cluster.kill_all().unwrap();
+    let folder = site.path("archive").join(&second);
+    fs::rename(&folder, site.path("whole")).unwrap();
+    site.restore(&format!("--timeline={first} {BUMP} --take-over"))
+        .await;
+    site.wait_line(3).await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("whole"), &folder).unwrap();
+    let said = site.restore(&format!("{BUMP} --take-over")).await;
+    assert!(said.contains(&format!("{second} has writes")), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn a_former_owner_accepts_no_late_timeline_for_an_heir_that_was_lost_before_its_look() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    let data = site.cluster.member(0).unwrap().data.clone();
+    copy(&data, &site.path("volume"));
+    copy(&site.path("archive"), &site.path("mirror"));
+    site.suffer(Event::Loss, 2).await;
+    let second = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::rename(site.path("mirror"), site.path("archive")).unwrap();
+
+    let mut heir = site.claim("");
+    let mut claimed = Owner::read(&*site.storage()).unwrap().unwrap();
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+    heir.kill_all().unwrap();
+    let own = Owner::read(&*site.storage())
+        .unwrap()
+        .unwrap()
+        .line
+        .remove(1);
+    fs::remove_file(site.path(&format!("archive/{own}/outlived.json"))).unwrap();
+    claimed.heir.as_mut().unwrap().timeline = Some(own);
+    claimed.write(&*site.storage()).unwrap();
+
+    let [whole, archive] = ["whole", "archive"].map(|it| site.path(it));
+    fs::rename(whole.join(&second), archive.join(&second)).unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(site.path("volume"), &data).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("does not own the archive").await;
+    let owner = Owner::read(&*site.storage()).unwrap().unwrap();
+    assert!(owner.contested_by.is_some(), "{owner:?}");
+}
+
+#[tokio::test]
+async fn going_back_to_an_earlier_owner_gives_up_no_later_one_whose_folder_was_missing() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    let data = site.cluster.member(0).unwrap().data.clone();
+    copy(&data, &site.path("volume"));
+    site.suffer(Event::Loss, 2).await;
+    let [first, second] = site.wait_line(2).await.try_into().unwrap();
+    site.cluster.kill_all().unwrap();
+    let folder = site.path("archive").join(&second);
+    fs::rename(&folder, site.path("whole")).unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(site.path("volume"), &data).unwrap();
+    let take_over = format!("archive take-over archive --timeline={first}");
+    site.run(&take_over, 0);
+    site.cluster.start_all().unwrap();
+    site.wait_line(1).await;
+    fs::rename(site.path("whole"), &folder).unwrap();
+    site.wait_roles(&["rival", "rival"]).await;
+    site.run(&take_over, 0);
+    site.wait_line(1).await;
+}
+
+#[tokio::test]
+async fn an_empty_start_that_an_operator_has_undone_is_not_late_for_an_earlier_point() {
+    let mut site = stopped_beside_production().await;
+    let first = Timeline::all(&site.storage()).unwrap().remove(0);
+    site.restore(&format!("--timeline={} {BUMP} --take-over", first.id()))
+        .await;
+    site.wait_line(3).await;
+    let flags = "--to=2 --bump-revision=3000000000 --mark-compacted --take-over";
+    let said = site.restore(flags).await;
+    assert!(!said.contains("has never seen"), "{said}");
+    site.wait_line(4).await;
+}
+
+#[tokio::test]
+async fn a_restore_reports_production_that_came_back_after_its_drill_was_restored() {
+    let mut site = production().await;
+    drill(&site).await;
+    let [first, second] = site
+        .wait_roles(&["owner", "copy"])
+        .await
+        .try_into()
+        .unwrap();
+    site.write(&["put who later"]).await;
+    site.cluster.kill_all().unwrap();
+    let folder = site.path("archive").join(&first);
+    fs::rename(&folder, site.path("whole")).unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.restore(&format!("--timeline={second} {BUMP} --take-over"))
+        .await;
+    site.wait_line(2).await;
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("whole"), &folder).unwrap();
+    let said = site.restore(&format!("{BUMP} --take-over")).await;
+    assert!(said.contains(&format!("{first} has writes")), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
 }

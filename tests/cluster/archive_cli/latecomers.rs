@@ -288,7 +288,7 @@ async fn an_owner_that_was_lost_before_its_first_look_hides_no_late_segments() {
 }
 
 /// A cluster has started empty and is stopped, and production's timeline has come back since.
-async fn stopped_beside_production() -> Site {
+pub(super) async fn stopped_beside_production() -> Site {
     stopped_beside(production().await).await
 }
 

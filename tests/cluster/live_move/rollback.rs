@@ -368,6 +368,9 @@ async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
     // The leader waits ten seconds for the third clock, and looks at the window each second.
     let lease = grant(quoin, 13);
     eventually(quoin, &format!("lease timetolive {lease}"), "expired").await;
+    if days > 0 {
+        eventually(quoin, "move status", "the members' clocks disagree").await;
+    }
     quoin.start_member(2).unwrap();
 }
 

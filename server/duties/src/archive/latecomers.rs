@@ -32,12 +32,9 @@ pub(super) fn outlive(
         owner,
         waivers: Some(&waivers),
         chosen,
+        is_unattended: owner.is_presumed,
     };
-    let late_former = || {
-        let found = succession.latecomers();
-        found.map(|all| all.into_iter().next().map(|it| it.timeline))
-    };
-    let mut late = late_former()?;
+    let mut late = succession.first_latecomer()?;
     let moved = own.outlive_except(|other, has_moved| {
         if !has_moved {
             if late.is_none() && has_passed_for_copy(other, own, owner)? {
@@ -47,7 +44,7 @@ pub(super) fn outlive(
         }
         if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
             // The head that is about to be recorded may have arrived just now.
-            late = late_former()?;
+            late = succession.first_latecomer()?;
         }
         let may_be_late = may_be_late || has_operator_missed(other, chosen)?;
         let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers(owner))?;

@@ -233,8 +233,9 @@ fn settle(
         if let Some(heir) = owner.heir_timeline().map(open)
             && !heir.bases()?.is_empty()
         {
-            heir.outlive_others()?;
             owner.inherit();
+            // This takes the heir's first look, and so accepts no more than that would have.
+            latecomers::outlive(&heir, owner, false)?;
         }
     } else if owner.is_presumed && owner.line.iter().any(|it| it == id) {
         owner.contested_by.get_or_insert_with(|| id.to_owned());

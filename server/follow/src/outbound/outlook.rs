@@ -25,6 +25,8 @@ const CLOSING_PERCENT: u64 = 90;
 const BACKLOG_BYTES_SMALL: i64 = 1 << 20;
 /// The log announces the end of the window so many milliseconds before.
 const NOTICE_MILLIS: u128 = 600_000;
+const OVERDUE: &str = "--way-back has run out by the leader's clock, but the way back stays open \
+    while the members' clocks disagree; correct them, as `quoinctl status` shows";
 /// The precision of the backlog's size.
 const STRETCH_BYTES: i64 = 256 << 10;
 
@@ -147,6 +149,7 @@ pub(super) async fn run(session: &Session) -> Infallible {
         Concern::EtcdQuota,
         Concern::Space,
         Concern::OldRelease,
+        Concern::Clocks,
     ] {
         session.set_concern(concern, None);
     }
@@ -154,10 +157,14 @@ pub(super) async fn run(session: &Session) -> Infallible {
 }
 
 async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()> {
-    match session.window_left().as_millis() {
-        // After a restart of all members, the leader may have the only wrong clock and no majority
-        // to outvote it.
-        0 if !session.clock.has_reached(session.mark().way_back_until) => {}
+    let left = session.window_left().as_millis();
+    // After a restart of all members, the leader may have the only wrong clock and no majority to
+    // outvote it.
+    let is_uncertain = left == 0 && !session.clock.has_reached(session.mark().way_back_until);
+    let is_disputed = is_uncertain && session.clock.offset() != 0;
+    session.set_concern(Concern::Clocks, is_disputed.then(|| OVERDUE.to_owned()));
+    match left {
+        0 if is_uncertain => {}
         // The operator has agreed to an etcd without a fence only for this long.
         0 if Note::RollbackBegun.is_set(session) => {
             Note::ReverseReplication.write(session, "").await?

@@ -42,19 +42,28 @@ pub struct Succession<'a> {
     pub waivers: Option<&'a Waivers>,
     /// What the operator who restored the first timeline has seen.
     pub chosen: Option<&'a RestorePoint>,
+    /// No operator's listing stands in for what these timelines began with.
+    pub is_unattended: bool,
 }
 
 impl Succession<'_> {
-    /// The late objects of the earlier timelines, newest first. A cluster that was replaced and
-    /// still takes writes counts too: no clock can tell its objects from late ones. Blocks.
+    /// The newest timeline with late objects, also if an older one cannot be read. Blocks.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
-    pub fn latecomers(&self) -> Result<Vec<Latecomer>, Error> {
-        let (mut listed, mut late) = (self.waivers.cloned(), Vec::new());
-        let mut seen = Vec::<Outlived>::new();
+    pub fn first_latecomer(&self) -> Result<Option<String>, Error> {
+        let mut late = Vec::new();
+        let searched = self.search(&mut late);
+        let first = late.into_iter().next();
+        first.map_or(searched.map(|()| None), |it| Ok(Some(it.timeline)))
+    }
+
+    /// Adds the late objects of the earlier timelines, newest first. A cluster that was replaced
+    /// and still takes writes counts too: no clock can tell its objects from late ones.
+    fn search(&self, late: &mut Vec<Latecomer>) -> Result<(), Error> {
+        let (mut listed, mut seen) = (self.waivers.cloned(), Vec::new());
         for (place, [child, former]) in self.line.array_windows().enumerate() {
-            seen.push(required_if(place == 0, child.outlived())?);
+            seen.push(required_if(place == 0, child.recorded_outlived())?);
             if listed.is_none() {
                 listed = required_if(place == 0, Waivers::of(child))?;
             }
@@ -78,27 +87,43 @@ impl Succession<'_> {
                 report(LateObjects::Writes { after, end });
             }
         }
-        Ok(late)
+        Ok(())
     }
 
     /// The end of `former` for the newest timeline that knows one. An older one may have seen
     /// more, in a copy of the archive that is lost since. `seen` is what each has outlived.
-    fn known_end(&self, former: &Timeline, seen: &[Outlived]) -> Result<Option<Position>, Error> {
+    fn known_end(
+        &self,
+        former: &Timeline,
+        seen: &[Option<Outlived>],
+    ) -> Result<Option<Position>, Error> {
         let chosen = self.chosen.and_then(|it| it.seen_end(former));
         // A listing that lacks the timeline counts only if no other record knows it.
         let mut listed = chosen.filter(|_| self.chosen.is_some_and(|it| it.lists(former)));
         for (place, (later, seen)) in self.line.iter().zip(seen).enumerate() {
-            let mut known = seen.get(former.id()).copied().max(listed.take());
+            let end = seen.as_ref().and_then(|it| it.get(former.id()));
+            let mut known = end.copied().max(listed.take());
             // A timeline that was lost before its first look has outlived nothing.
-            if known.is_none() && self.owner.is_presumed {
+            if known.is_none() && self.is_unattended {
                 known = required_if(place == 0, restored_from(later, former))?;
             }
             if known.is_some() {
                 return Ok(known);
             }
         }
-        Ok(chosen)
+        // An owner records every folder that it finds, so this one was missing, or is younger.
+        let was_missing = seen.iter().any(Option::is_some);
+        Ok(chosen.or_else(|| was_missing.then(|| recorded_end(self.owner, former))))
     }
+}
+
+/// The furthest end of `other` that one of the last owners has recorded.
+fn recorded_end(owner: &Owner, other: &Timeline) -> Position {
+    let owners = owner.line.iter().rev().take(1 + Owner::FORMERS_MAX);
+    // Their records may be in cold storage.
+    let records = owners.filter_map(|id| other.sibling(id).outlived().ok());
+    let ends = records.filter_map(|it| it.get(other.id()).copied());
+    ends.max().unwrap_or_default()
 }
 
 fn required_if<T: Default>(is_required: bool, read: Result<T, Error>) -> Result<T, Error> {
@@ -156,7 +181,10 @@ pub fn is_unknown_predecessor(
     owner: &Owner,
     formers: &[String],
 ) -> Result<bool, Error> {
-    if owner.has_listed(other.id()) {
+    // An operator who went back to an earlier owner has not given up one that had no objects then.
+    let is_given_up = || recorded_end(owner, other) > Position::default();
+    if owner.line.iter().any(|it| it == other.id()) || owner.has_listed(other.id()) && is_given_up()
+    {
         return Ok(false);
     }
     // The record needs no clock, but its folder may be in cold storage.
@@ -186,66 +214,70 @@ fn has_outlasted(former: &Timeline, other: &Timeline) -> Result<bool, Error> {
 /// What the cluster of `restored` would report if it ran, and its heir can. Blocks.
 ///
 /// # Errors
-/// As [`Succession::latecomers`].
+/// The storage failed, or a format is a later one.
 pub fn latecomers_of(
     restored: &Catalog,
     catalogs: &[Catalog],
-    mut owner: Owner,
+    owner: &Owner,
 ) -> Result<Vec<Latecomer>, Error> {
-    // No operator's listing stands in for what these timelines began with.
-    owner.is_presumed = true;
     let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
     // Timelines that never owned the archive may link the restored one to an owner.
-    let ids = ancestors(restored, catalogs).into_iter().map(Catalog::id);
-    let links = Vec::from_iter(ids.take_while(|id| !is_owner(id)));
+    let past = ancestors(restored, catalogs).into_iter();
+    let links = Vec::from_iter(past.take_while(|it| !is_owner(it.id())));
     // The heir looks no further back, and the operator gives up the owners after `restored`.
     let watched = owner.line.iter().rev().map(String::as_str);
     let watched = watched.take(Owner::FORMERS_MAX - links.len().min(1));
     let owners = Vec::from_iter(watched.skip_while(|id| links.is_empty() && *id != restored.id()));
     let open = |id: &str| restored.timeline.sibling(id);
-    let line = Vec::from_iter(links.iter().chain(&owners).map(|id| open(id)));
+    let ids = links.iter().map(|it| it.id()).chain(owners.iter().copied());
+    let line = Vec::from_iter(ids.map(open));
     let succession = Succession {
         line: &line,
-        owner: &owner,
+        owner,
         waivers: None,
         chosen: None,
+        is_unattended: true,
     };
-    let mut late = Vec::new();
-    for found in succession.latecomers()? {
+    let (mut all, mut late) = (Vec::new(), Vec::new());
+    succession.search(&mut all)?;
+    for found in all {
         let other = open(&found.timeline);
         // The heir watches a link only as a stranger.
         if is_owner(other.id())
-            || is_unknown_predecessor(&other, &restored.timeline, &owner, &owner.line)?
+            || is_unknown_predecessor(&other, &restored.timeline, owner, &owner.line)?
         {
             late.push(found);
         }
     }
-    late.extend(strangers_to(restored, catalogs, &owner, &owners)?);
+    late.extend(strangers_to(restored, catalogs, owner, &links, &owners)?);
     Ok(late)
 }
 
-/// The timelines that the past of `restored` has never seen. `watched` are the owners that came
-/// before it, newest first.
+/// The timelines that the past of `restored` has never seen. `links` lead from it to an owner, and
+/// `watched` are the owners that came before it, newest first.
 fn strangers_to(
     restored: &Catalog,
     catalogs: &[Catalog],
     owner: &Owner,
+    links: &[&Catalog],
     watched: &[&str],
 ) -> Result<Vec<Latecomer>, Error> {
     let past = ancestors(restored, catalogs);
     let is_among = |all: &[&Catalog], id: &str| all.iter().any(|it| it.id() == id);
     // The restored timeline may have branched off before the last owners, without knowing them.
     let bypassed = Vec::from_iter(watched.iter().take_while(|id| !is_among(&past, id)));
-    let links = (past.iter()).take_while(|it| owner.line.iter().all(|id| id != it.id()));
     // Only an owner reports an older timeline. A drill after its loss is none.
     let witness = (restored.timeline).sibling(watched.first().unwrap_or(&restored.id()));
+    let owning = catalogs.iter().find(|it| it.role == Role::Owner);
+    let is_outlived = |other| owning.is_some_and(|it| it.has_outlived(other) == Some(true));
     let mut late = Vec::new();
-    for other in catalogs.iter().filter(|it| !is_among(&past, it.id())) {
+    // Ancestors count too: a drill may have been restored while production's folder was missing.
+    for other in catalogs.iter().filter(|it| !is_among(links, it.id())) {
         let is_unseen = match bypassed.contains(&&other.id()) {
             // The operator has chosen a point in that owner's past.
             true if is_among(&ancestors(other, catalogs), restored.id()) => false,
-            true => !links.clone().any(|it| it.has_seen(other.id())),
-            false if other.role <= Role::Owner => false,
+            true => !links.iter().any(|it| it.has_seen(other.id())),
+            false if other.role == Role::Owner || is_outlived(other) => false,
             false => is_unknown_predecessor(&other.timeline, &witness, owner, &owner.line)?,
         };
         if is_unseen {

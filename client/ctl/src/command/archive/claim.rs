@@ -71,7 +71,9 @@ impl Claim<'_> {
             ));
         }
         let found = match restored.filter(|_| !self.is_repeated) {
-            Some(it) => owner_of(archive).and_then(|owner| latecomers_of(it, self.catalogs, owner)),
+            Some(it) => {
+                owner_of(archive).and_then(|owner| latecomers_of(it, self.catalogs, &owner))
+            }
             None => Ok(Vec::new()),
         };
         // An operator who names the timeline needs neither `owner.json` nor the others.
