@@ -387,7 +387,13 @@ impl Local {
 
     /// The rest of the rollback window.
     pub(crate) fn window_left(&self) -> Duration {
-        (self.steady_window_left()).unwrap_or_else(|| self.time_until(self.mark().way_back_until))
+        let until = self.mark().way_back_until;
+        match self.steady_window_left() {
+            Some(left) => left,
+            // Clocks that disagree with each other may all be beyond the end.
+            None if self.clock.has_reached(until) => Duration::ZERO,
+            None => self.time_until(until),
+        }
     }
 
     /// The same, once this member has fixed the end on its monotonic clock. The closing is final,

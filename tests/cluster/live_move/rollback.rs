@@ -368,9 +368,7 @@ async fn restart_under_wrong_clock(quoin: &mut Cluster, days: i64) {
     // The leader waits ten seconds for the third clock, and looks at the window each second.
     let lease = grant(quoin, 13);
     eventually(quoin, &format!("lease timetolive {lease}"), "expired").await;
-    if days > 0 {
-        eventually(quoin, "move status", "the members' clocks disagree").await;
-    }
+    eventually(quoin, "move status", "beyond --way-back").await;
     quoin.start_member(2).unwrap();
 }
 
@@ -419,6 +417,17 @@ async fn a_clock_that_was_behind_does_not_prolong_the_window() {
     let (_etcd, mut quoin) = trio(&format!("{REPLICATING_CUT} --way-back=25s")).await;
     restart_under_wrong_clock(&mut quoin, -1).await;
     quoin.control(0).unwrap().shift_clock(0).unwrap();
+    let closed = moving::wait_status(&quoin, "the end", |it| it.way_back_until == 0);
+    closed.await.unwrap();
+}
+
+#[tokio::test]
+async fn two_clocks_that_differ_end_the_window_for_a_leader_that_is_behind() {
+    let (_etcd, mut quoin) = trio(&format!("{REPLICATING_CUT} --way-back=15s")).await;
+    restart_two(&mut quoin, -1).await;
+    let control = quoin.control(2).unwrap();
+    control.shift_clock(60_000_000_000).unwrap();
+    quoin.start_member(2).unwrap();
     let closed = moving::wait_status(&quoin, "the end", |it| it.way_back_until == 0);
     closed.await.unwrap();
 }

@@ -25,8 +25,8 @@ const CLOSING_PERCENT: u64 = 90;
 const BACKLOG_BYTES_SMALL: i64 = 1 << 20;
 /// The log announces the end of the window so many milliseconds before.
 const NOTICE_MILLIS: u128 = 600_000;
-const OVERDUE: &str = "--way-back has run out by the leader's clock, but the way back stays open \
-    while the members' clocks disagree; correct them, as `quoinctl status` shows";
+const UNDATED: &str = "the rollback window may stay open beyond --way-back, because the members' \
+    clocks disagree; correct them, as `quoinctl status` shows";
 /// The precision of the backlog's size.
 const STRETCH_BYTES: i64 = 256 << 10;
 
@@ -161,8 +161,9 @@ async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()
     // After a restart of all members, the leader may have the only wrong clock and no majority to
     // outvote it.
     let is_uncertain = left == 0 && !session.clock.has_reached(session.mark().way_back_until);
-    let is_disputed = is_uncertain && session.clock.offset() != 0;
-    session.set_concern(Concern::Clocks, is_disputed.then(|| OVERDUE.to_owned()));
+    let is_undated = is_uncertain || session.steady_window_left().is_none();
+    let is_disputed = is_undated && session.clock.offset() != 0;
+    session.set_concern(Concern::Clocks, is_disputed.then(|| UNDATED.to_owned()));
     match left {
         0 if is_uncertain => {}
         // The operator has agreed to an etcd without a fence only for this long.

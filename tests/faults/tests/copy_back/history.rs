@@ -124,7 +124,7 @@ async fn suffer(world: &mut World, event: Event, formers: &mut Formers) {
             fs::remove_file(world.path("archive/owner.json")).unwrap();
             world.host().start(&[]);
             // The other records prove no owner if two timelines have seen each other.
-            if before.len() > 1 && !world.host().is_sound_at_first().await {
+            if before.len() > 1 && !world.host().wait_look().await {
                 confirm(world);
             }
             return;

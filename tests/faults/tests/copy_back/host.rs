@@ -75,21 +75,26 @@ impl Host {
         self.cluster.logs().remove(0).1
     }
 
-    /// The timeline of which the running member has logged whether it owns the archive.
-    pub(crate) fn timeline(&mut self) -> Option<String> {
+    /// The last line in which the running member has logged whether it owns the archive.
+    fn standing(&mut self) -> Option<Value> {
         let output = self.cluster.process(0).ok()?.output();
-        let is_verdict = |it: &&str| it.contains("ownership.rs") && it.contains("\"timeline\"");
-        let fields: Value = serde_json::from_str(output.lines().rfind(is_verdict)?).ok()?;
-        Some(fields["timeline"].as_str()?.to_owned())
+        let is_standing = |it: &&str| it.contains("ownership.rs") && it.contains("\"timeline\"");
+        serde_json::from_str(output.lines().rfind(is_standing)?).ok()
     }
 
-    /// Until its first look, a member reports what it knew before its start, or nothing.
-    async fn wait_look(&mut self) {
+    /// `None` unless the member runs and has looked at the archive.
+    pub(crate) fn timeline(&mut self) -> Option<String> {
+        Some(self.standing()?["timeline"].as_str()?.to_owned())
+    }
+
+    /// Returns whether the member then owns the archive. Until its first look, its metrics show
+    /// what it knew before its start.
+    pub(crate) async fn wait_look(&mut self) -> bool {
         let looked = wait::until("a look", wait::DEADLINE, async || {
             sleep(POLL).await;
-            self.timeline().ok_or("none")
+            self.standing().ok_or("none")
         });
-        looked.await.unwrap();
+        looked.await.unwrap()["msg"] == "this cluster owns the archive"
     }
 
     /// `None` if the member waits for an operator.
@@ -151,9 +156,9 @@ impl Host {
 
     /// [`Self::is_sound`], once the result of the first look has reached the metrics.
     pub(crate) async fn is_sound_at_first(&mut self) -> bool {
-        self.wait_look().await;
+        let owns = self.wait_look().await;
         sleep(LOOK).await;
-        self.is_sound().await
+        owns && self.is_sound().await
     }
 
     /// Whether [`Self::is_sound`] comes to be `expected` for three looks in a row.

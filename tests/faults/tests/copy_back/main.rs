@@ -23,7 +23,7 @@ const JOBS_COUNT: usize = 20;
 const AFTERMATHS_COUNT: usize = 3;
 
 fn seeds() -> Range<u64> {
-    let range = env::var("QUOIN_SEEDS").unwrap_or_else(|_| "0..4".into());
+    let range = env::var("QUOIN_SEEDS").unwrap_or_else(|_| "0..12".into());
     let (first, end) = range.split_once("..").expect("QUOIN_SEEDS is FIRST..END");
     first.parse().unwrap()..end.parse().unwrap()
 }
