@@ -1,4 +1,5 @@
-//! What one seed has: an archive, hosts, discarded volumes, an operator, and the true keys.
+//! The state of one run: its archive, its hosts, their discarded volumes, and production's keys.
+//! The operator's commands are here too.
 
 use std::{fs, path::PathBuf, process::Command, thread};
 
