@@ -3,7 +3,6 @@
 //! A seed gives an archive a random `history` of owners, destroys the cluster, and then mixes the
 //! copy with starts and restores (`aftermath`). The oracle knows only the keys that were written:
 //! once the copy is complete, a cluster without production's keys must not report a sound backup.
-#![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
 mod aftermath;
 mod copier;
@@ -42,7 +41,6 @@ async fn run(seed: u64) -> usize {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "the result of a long run")]
 fn no_cluster_without_productions_data_reports_a_sound_backup() {
     let (seeds, outcomes) = (Mutex::new(seeds()), Mutex::new(Vec::new()));
     let next = || seeds.lock().next();

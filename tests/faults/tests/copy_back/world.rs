@@ -206,7 +206,6 @@ impl World {
 }
 
 impl Drop for World {
-    #[expect(clippy::print_stderr, reason = "the report of a failed test")]
     fn drop(&mut self) {
         if thread::panicking() {
             self.folder.disable_cleanup(true);
