@@ -7,7 +7,7 @@
 //! No storage needs conditional writes: the object changes only at such events, the operator's
 //! command reads it back, and every leader reads it at intervals, so a lost update raises an alert.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, iter::successors, sync::Arc};
 
 use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
@@ -162,6 +162,7 @@ impl Owner {
     /// # Errors
     /// The storage failed.
     pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
+        self.begin_line(timeline);
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
@@ -182,6 +183,24 @@ impl Owner {
             ..Self::default()
         };
         decided.write(timeline.storage())
+    }
+
+    /// Replaces a line that is lost by `tip` and its last ancestors, so that the next owner looks
+    /// for late objects in them.
+    pub fn begin_line(&mut self, tip: &Timeline) {
+        if !self.line.is_empty() {
+            return;
+        }
+        // A folder that is deleted or in cold storage ends the line.
+        let parent = |child: &Timeline| {
+            let parent = child.sibling(&child.made_from().ok()??.timeline);
+            parent.head().ok()?.map(|_| parent)
+        };
+        for timeline in successors(Some(tip.clone()), parent).take(1 + Self::FORMERS_MAX) {
+            if !self.line.iter().any(|it| it == timeline.id()) {
+                self.line.insert(0, timeline.id().to_owned());
+            }
+        }
     }
 
     /// The present owner `own`, and then the last former ones, newest first.

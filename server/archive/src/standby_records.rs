@@ -21,6 +21,11 @@ pub struct SeenRecords {
 }
 
 impl SeenRecords {
+    /// Those of the last restore, unless the object is missing or cannot be read.
+    pub(crate) fn last(storage: &dyn Storage) -> Option<Self> {
+        document::read(storage, NAME).ok()?
+    }
+
     /// Looks into every timeline, for the listing at `time`.
     ///
     /// # Errors

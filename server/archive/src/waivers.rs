@@ -26,7 +26,13 @@ impl Waivers {
         document::read(timeline.storage(), &timeline.document(STEM))
     }
 
-    /// Writes the list of the first of `line`: what it and its predecessor have listed, and what
+    /// The number of timelines in `line` before the newest former owner that has a list.
+    pub fn unlisted_count(line: &[Timeline]) -> usize {
+        let is_unlisted = |it: &&Timeline| matches!(Self::of(it), Ok(None));
+        1 + line.iter().skip(1).take_while(is_unlisted).count()
+    }
+
+    /// Writes the list of the first of `line`: what it and an earlier owner have listed, and what
     /// `add` adds for each timeline and the owner before it.
     ///
     /// # Errors
@@ -35,12 +41,13 @@ impl Waivers {
         line: &[Timeline],
         mut add: impl FnMut(&mut Self, &Timeline, &Timeline) -> Result<(), Error>,
     ) -> Result<Self, Error> {
-        let [own, predecessor, ..] = line else {
+        let [own, _, ..] = line else {
             return Ok(Self::default());
         };
         // A list that cannot be read, as in cold storage, waives nothing.
         let listed = |timeline| Self::of(timeline).ok().flatten().unwrap_or_default();
-        let (mut waivers, formers) = (listed(predecessor), &line[1..]);
+        let inherited = line.get(Self::unlisted_count(line)).map(listed);
+        let (mut waivers, formers) = (inherited.unwrap_or_default(), &line[1..]);
         // A further restore of a timeline may want the writes that an earlier one gave up.
         if let Ok(Some(source)) = own.source() {
             let restored = own.sibling(&source.parent.timeline);
@@ -100,9 +107,23 @@ impl Waivers {
     pub fn add_implied(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
         // A former owner's records may be in cold storage.
         match RestorePoint::may_have_chosen(child).unwrap_or(false) {
-            true => self.accept(child, former, None),
+            // Only a release that makes lists writes `seen.json`, so the list has been lost.
+            true => self.accept(child, former, SeenRecords::last(child.storage()).as_ref()),
             false => self.add_forced(child, former),
         }
+    }
+
+    /// Adds the records that `child` is known to have begun with, although it has never been the
+    /// owner. Nothing says what the operator has seen who restored such a timeline.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn add_for_guest(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
+        // The child's records may be in cold storage.
+        if has_followed(child, former).unwrap_or(false) {
+            self.0.extend(standby_records::names(former));
+        }
+        self.add_forced(child, former)
     }
 
     /// Adds what a forced start of `child` waives: it waits for no record, and keeps the standby.

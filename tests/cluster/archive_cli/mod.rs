@@ -7,6 +7,7 @@ mod drill;
 mod fixture;
 mod kubernetes;
 mod late_owners;
+mod late_records;
 mod latecomers;
 mod outvoted_clock;
 mod ownership;

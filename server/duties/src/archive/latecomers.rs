@@ -96,13 +96,13 @@ pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
 
 /// The list of the owner, which is the first of `line`. It is made if it is missing.
 fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers, Error> {
-    let [own, predecessor, ..] = line else {
+    let [own, _, ..] = line else {
         return Ok(Waivers::default());
     };
     if let Some(waivers) = Waivers::of(own)? {
         return Ok(waivers);
     }
-    let is_first_list = matches!(Waivers::of(predecessor), Ok(None));
+    let unlisted = &line[usize::from(!has_looked)..Waivers::unlisted_count(line)];
     let (point, seen) = match (!owner.is_presumed).then(|| restore_of(own)) {
         // Both objects may be in cold storage by now.
         Some(read) if has_looked => read.unwrap_or_default(),
@@ -119,8 +119,8 @@ fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers
             waivers.give_up(point, former);
         }
         let is_own = child.id() == own.id();
-        // An earlier release has made no list for the child.
-        let is_unlisted = has_looked || !is_own && is_first_list;
+        // An earlier release has made no list for the child, or the list is lost.
+        let is_unlisted = unlisted.iter().any(|it| it.id() == child.id());
         match owner.is_presumed {
             false => waivers.accept(child, former, seen.as_ref()),
             true if is_unlisted => waivers.add_implied(child, former),

@@ -3,7 +3,7 @@
 //! The owner's leader asks at each look. An operator's restore asks in the name of the restored
 //! timeline, whose cluster was stopped when the objects came.
 
-use quoin_archive::{Error, Outlived, Owner, RestorePoint, Timeline, Waivers};
+use quoin_archive::{Error, Head, Outlived, Owner, RestorePoint, Timeline, Waivers};
 use quoin_store::mvcc::change_set::Position;
 
 use super::{catalog::Catalog, descent::ancestors, error::Fault, role::Role};
@@ -68,16 +68,18 @@ impl Succession<'_> {
                 listed = required_if(place == 0, Waivers::of(child))?;
             }
             let mut waivers = listed.clone().unwrap_or_default();
-            // An operator has made a timeline that was never the owner, and no list says of what.
-            let is_judged = listed.is_some() || self.owner.line.iter().any(|it| it == child.id());
-            if listed.is_none() && is_judged {
-                waivers.add_implied(child, former)?;
+            match listed {
+                Some(_) => {}
+                None if self.owner.line.iter().any(|it| it == child.id()) => {
+                    waivers.add_implied(child, former)?;
+                }
+                None => waivers.add_for_guest(child, former)?,
             }
             let mut report = |objects| {
                 let timeline = former.id().to_owned();
                 late.push(Latecomer { timeline, objects });
             };
-            if is_judged && waivers.lacks_record_of(former)? {
+            if waivers.lacks_record_of(former)? {
                 report(LateObjects::StandbyRecord);
             }
             if !waivers.has_writes_of(former)
@@ -113,7 +115,19 @@ impl Succession<'_> {
         }
         // An owner records every folder that it finds, so this one was missing, or is younger.
         let was_missing = seen.iter().any(Option::is_some);
-        Ok(chosen.or_else(|| was_missing.then(|| recorded_end(self.owner, former))))
+        // The owner that asks at its first look has yet to write its records.
+        let stopped = &self.line[usize::from(self.waivers.is_some())..seen.len()];
+        let is_unseen = || was_missing || stopped.iter().any(|it| self.has_lost_records(it));
+        Ok(chosen.or_else(|| is_unseen().then(|| recorded_end(self.owner, former))))
+    }
+
+    /// Whether an owner without `outlived.json` lacks its source too, so that nothing says what it
+    /// began with. A head without epochs is of a release that wrote neither.
+    fn has_lost_records(&self, timeline: &Timeline) -> bool {
+        let has_epochs = |head: Head| head.point().is_some();
+        self.owner.has_listed(timeline.id())
+            && matches!(timeline.made_from(), Ok(None))
+            && timeline.head().ok().flatten().is_some_and(has_epochs)
     }
 }
 

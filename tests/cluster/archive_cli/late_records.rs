@@ -1,0 +1,79 @@
+//! Objects that are copied back late, while records of the later owners are missing.
+
+use std::fs;
+
+use quoin_archive::Timeline;
+
+use super::fixture::Site;
+use super::latecomers::Event;
+use super::ownership::{BUMP, production};
+use crate::wrong_data::copy;
+
+impl Site {
+    /// Stops the cluster, deletes the newest timeline's list, and brings the oldest one's record.
+    fn bring_record_late(&mut self) {
+        self.cluster.kill_all().unwrap();
+        let all = Timeline::all(&self.storage()).unwrap();
+        let list = format!("archive/{}/waived.json", all.last().unwrap().id());
+        let _ = fs::remove_file(self.path(&list));
+        fs::write(self.first_folder().join("standby.json"), "true").unwrap();
+    }
+
+    async fn restore_and_report_record(&mut self) {
+        let bump = "--bump-revision=5000000000 --mark-compacted";
+        let said = self.restore(&format!("{bump} --take-over")).await;
+        assert!(said.contains("has a record of a standby"), "{said}");
+        self.wait_logged("an older timeline has appeared").await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_of_a_timeline_without_a_list_waives_no_record() {
+    for flag in ["", " --take-over"] {
+        let mut site = production().await;
+        site.restore(&format!("{BUMP}{flag}")).await;
+        if !flag.is_empty() {
+            site.wait_line(2).await;
+        }
+        site.bring_record_late();
+        site.restore_and_report_record().await;
+    }
+}
+
+#[tokio::test]
+async fn an_heir_inherits_an_earlier_list_if_the_last_one_is_lost() {
+    let mut site = production().await;
+    site.suffer(Event::OperatorRestore, 2).await;
+    site.suffer(Event::Loss, 3).await;
+    site.bring_record_late();
+    fs::remove_file(site.path("archive/seen.json")).unwrap();
+    site.lose_disk();
+    site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn an_heir_watches_its_ancestors_if_the_line_of_owners_is_lost() {
+    let mut site = production().await;
+    site.suffer(Event::OperatorRestore, 2).await;
+    site.restore(BUMP).await;
+    site.bring_record_late();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.restore_and_report_record().await;
+}
+
+#[tokio::test]
+async fn an_owner_without_any_record_of_its_parent_hides_no_late_segments() {
+    let mut site = production().await;
+    let folder = site.first_folder();
+    site.hold_back_a_write_of(&folder).await;
+    site.suffer(Event::OperatorRestore, 2).await;
+    let own = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    for name in ["outlived", "source"] {
+        fs::remove_file(site.path(&format!("archive/{own}/{name}.json"))).unwrap();
+    }
+    copy(&site.path("whole"), &folder);
+    let said = site.restore(&format!("{BUMP} --take-over")).await;
+    assert!(said.contains("has never seen"), "{said}");
+    site.wait_logged("an older timeline has appeared").await;
+}
