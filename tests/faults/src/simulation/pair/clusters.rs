@@ -25,6 +25,8 @@ pub(crate) struct Pair {
     pub(super) clients: Clients,
     /// Whether a world's own clients run, which call only that cluster.
     pub(super) has_own_clients: [bool; 2],
+    /// Each running verb that has a limit of the pause holds a clone.
+    pub(super) limited_verbs: Arc<()>,
 }
 
 impl Pair {
@@ -64,6 +66,7 @@ impl Pair {
             link,
             clients,
             has_own_clients: [false; 2],
+            limited_verbs: Arc::default(),
         })
     }
 

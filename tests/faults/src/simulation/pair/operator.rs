@@ -136,9 +136,10 @@ impl Pair {
         let back = (request.verb() == Verb::Back).then(|| Arc::clone(&ledger.backs));
         ledger.may_unfence |= back.is_some() && ledger.sides[side].mark.has_way_back();
         let replicates_back = ledger.replicates_back;
+        let limited = (request.pause_millis_max > 0).then(|| Arc::clone(&self.limited_verbs));
         host.runtime.spawn(async move {
             let answer = mover.act(request, replicates_back).await;
-            drop(back);
+            drop((back, limited));
             record.tell(|| format!("{request:?}: {answer:?}"));
             for finding in answer.unwrap_or_default().findings {
                 let differs = finding.kind() == Kind::Failure && finding.text.starts_with("HashKV");

@@ -1,5 +1,7 @@
 //! The course of a pair's run: switches under faults, one more after healing, and the verdict.
 
+use std::sync::Arc;
+
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::storage::Loss;
 
@@ -11,8 +13,9 @@ use crate::simulation::nemesis::{Fault, Victim};
 use crate::simulation::world::{RECOVERY_MAX, World};
 use crate::simulation::{Outcome, Settings, Situation, changes::Changes};
 
-/// Milliseconds for which a cut looks for clients that renew their leases at etcd.
-const RENEWALS_WAIT_MAX: u64 = 60_000;
+/// Milliseconds for which a switch may be held up by design: a cut looks for clients that renew
+/// their leases at etcd, or an earlier verb runs, whose limit of the pause the link may not allow.
+const HELD_UP_MAX: u64 = 60_000;
 
 impl Pair {
     /// Runs to the end, or to the first violation.
@@ -85,7 +88,8 @@ impl Pair {
             if self.run_for(1000, &is_over) {
                 return;
             }
-            match self.awaits_renewals() && waited < RENEWALS_WAIT_MAX {
+            let is_held_up = self.awaits_renewals() || Arc::strong_count(&self.limited_verbs) > 1;
+            match is_held_up && waited < HELD_UP_MAX {
                 true => waited += 1000,
                 false => spent += 1000,
             }
