@@ -35,7 +35,6 @@ pub fn damaged_documents<'a>(
         let site = digits.and_then(|it| u64::from_str_radix(it, 16).ok());
         site.is_some_and(|it| site_document(it) == name)
     };
-    let is_epoch = |name: &str| name.strip_suffix(".json").and_then(parse_epoch).is_some();
     let fixed = [
         owner::NAME,
         owner::CLAIMANT_NAME,
@@ -44,12 +43,28 @@ pub fn damaged_documents<'a>(
     ];
     let mut names = Vec::from(fixed.map(str::to_owned));
     names.extend(list(storage, "", is_site)?);
+    let mut damaged = damaged_among(storage, names)?;
     for timeline in timelines {
-        names.extend(STEMS.map(|stem| timeline.document(stem)));
-        let epochs = format!("{}/epochs", timeline.id());
-        let files = list(storage, &epochs, is_epoch)?.into_iter();
-        names.extend(files.map(|name| format!("{epochs}/{name}")));
+        damaged.extend(damaged_documents_of(timeline)?);
     }
+    damaged.sort();
+    Ok(damaged)
+}
+
+/// Like [`damaged_documents`], for the folder of `timeline` alone.
+///
+/// # Errors
+/// The storage failed.
+pub fn damaged_documents_of(timeline: &Timeline) -> Result<Vec<String>, Error> {
+    let is_epoch = |name: &str| name.strip_suffix(".json").and_then(parse_epoch).is_some();
+    let mut names = Vec::from(STEMS.map(|stem| timeline.document(stem)));
+    let epochs = format!("{}/epochs", timeline.id());
+    let files = list(timeline.storage(), &epochs, is_epoch)?.into_iter();
+    names.extend(files.map(|name| format!("{epochs}/{name}")));
+    damaged_among(timeline.storage(), names)
+}
+
+fn damaged_among(storage: &dyn Storage, names: Vec<String>) -> Result<Vec<String>, Error> {
     let mut damaged = Vec::new();
     for name in names {
         // In this order, so that a document which a leader writes meanwhile is read whole.
@@ -58,7 +73,6 @@ pub fn damaged_documents<'a>(
             damaged.push(name);
         }
     }
-    damaged.sort();
     Ok(damaged)
 }
 

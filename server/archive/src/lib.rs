@@ -25,7 +25,7 @@ mod timeline;
 mod waivers;
 mod writer;
 
-pub use damaged_documents::damaged_documents;
+pub use damaged_documents::{damaged_documents, damaged_documents_of};
 pub use error::Error;
 pub use head::Head;
 pub use object::{Kind, Object, Rank, chain};

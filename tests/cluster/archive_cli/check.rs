@@ -5,7 +5,7 @@ use std::fs;
 use quoin_tests::{cluster::Cluster, cluster::Options, wait};
 
 use super::fixture::{Site, wait_gauge};
-use super::ownership::{BUMP, production, start_and_write};
+use super::ownership::{BUMP, drill, production, start_and_write};
 
 const CHECKED_AT: &str = "check_last_success_timestamp_seconds";
 
@@ -70,6 +70,18 @@ async fn verify_names_a_damaged_record_of_ownership() {
     site.says("archive verify archive", 1, "owner.json is damaged");
     fs::remove_file(site.path("archive/owner.json")).unwrap();
     site.run("archive verify archive", 0);
+}
+
+#[tokio::test]
+async fn verify_only_lists_a_damaged_record_of_a_copy() {
+    let mut site = production().await;
+    drill(&site).await;
+    let copy = site.wait_roles(&["owner", "copy"]).await.remove(1);
+    site.cluster.kill(0).unwrap();
+    fs::write(site.path(&format!("archive/{copy}/followed.json")), "{").unwrap();
+    let (printed, said) = site.run("archive verify archive", 0);
+    assert!(said.contains(&format!("{copy}/followed.json")), "{said}");
+    assert!(printed.contains("No restore needs"), "{printed}");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 //! that the archive should have. It also fails for a damaged document, without which a restore may
 //! choose the wrong timeline. Other damage is only listed.
 
-use quoin_archive::{Cause, Unusable, damaged_documents};
+use quoin_archive::{Cause, Unusable, damaged_documents, damaged_documents_of};
 use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, Verified, verify};
 use serde_json::{Value, json};
 
@@ -74,6 +74,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             false => advice(&source, &fatal, &repairable),
         };
         complaints.extend(document_complaints(&source, &catalogs)?);
+        has_damage |= warn_of_documents_of_copies(&source, &catalogs);
         let restores = complaints.is_empty() && chosen.is_ok();
         if is_json {
             output::write_json(&json!({"timelines": timelines, "whole": restores}))?;
@@ -124,6 +125,21 @@ fn document_complaints(source: &Source, catalogs: &[Catalog]) -> Result<Vec<Stri
         .iter()
         .map(complaint)
         .collect())
+}
+
+/// Returns whether one is damaged.
+fn warn_of_documents_of_copies(source: &Source, catalogs: &[Catalog]) -> bool {
+    let mut has_damage = false;
+    for copy in (catalogs.iter()).filter(|it| source.includes(it) && it.role == Role::Copy) {
+        // A copy that cannot be read has a warning of its own.
+        let names = damaged_documents_of(&copy.timeline).unwrap_or_default();
+        for name in &names {
+            let name = output::plain(name.as_bytes());
+            crate::complain(&format!("Warning: {name}, which is of a copy, is damaged."));
+        }
+        has_damage |= !names.is_empty();
+    }
+    has_damage
 }
 
 fn document_advice(source: &Source) -> String {
