@@ -44,9 +44,10 @@ pub(crate) async fn run(local: &Arc<Local>, work: &watch::Sender<Work>) {
 
 async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infallible {
     let (mut backoff, mut needs_snapshot) = (Backoff::new(RETRY_PAUSE, TICK), false);
-    local
-        .figures
-        .send_modify(|figures| figures.activity.clear());
+    local.figures.send_modify(|figures| {
+        figures.activity.clear();
+        figures.has_checked_fence = false;
+    });
     local.report(None);
     // The last leader may have been comparing hashes.
     local.link.iter().for_each(|link| link.avoid(0));

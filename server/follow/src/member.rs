@@ -84,6 +84,8 @@ pub(crate) struct Figures {
     pub(crate) etcd_members: Vec<u64>,
     /// How long a rollback would take, in words.
     pub(crate) rollback_time: Option<String>,
+    /// This leader has looked at etcd's fence and revision, or has reported why it could not.
+    pub(crate) has_checked_fence: bool,
 }
 
 /// Whether the copy of etcd's users may decide who reads.

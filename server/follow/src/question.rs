@@ -110,6 +110,11 @@ impl Answer {
 }
 
 impl Question {
+    /// Whether a client has asked for the status.
+    pub(crate) fn is_for_status(&self) -> bool {
+        self.encoded_len() == 0
+    }
+
     pub(crate) async fn ask(&self, local: &Local) -> Result<Answer, Refusal> {
         let answer = local.call_leader(Tag::Move, &self.encode_to_vec()).await;
         let answer = answer.ok().and_then(|it| Answer::decode(it).ok());

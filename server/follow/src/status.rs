@@ -26,6 +26,8 @@ pub(crate) const RECORDING: &str = "recording the standby in the archive";
 /// The same holds for this problem.
 pub(crate) const LEADERLESS: &str =
     "no leader of this release answers, so the phase may have changed";
+pub(crate) const UNCHECKED: &str =
+    "etcd has not yet answered this leader, so its fence and its writes are unknown";
 const UNRECORDED: &str = "is not confirmed, so an unattended restore could take writes beside \
     that standby; repair the archive's storage, or wait for its first base";
 

@@ -511,3 +511,16 @@ async fn a_leader_with_other_keys_than_most_members_does_not_roll_back() {
     assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
     crate::digest::wait_quarantined(&quoin, 2).await;
 }
+
+#[tokio::test]
+async fn a_leader_that_has_not_yet_seen_the_fence_reports_that() {
+    let (mut etcd, mut quoin) = cut(&[]).await;
+    quoin.kill_all().unwrap();
+    etcd.process(0).unwrap().pause().unwrap();
+    quoin.start_all().unwrap();
+    quoin.wait_ready().await.unwrap();
+    assert_ne!(moving::status(&quoin, 0).await.unwrap().problem, "");
+    etcd.process(0).unwrap().resume().unwrap();
+    let checked = moving::wait_status(&quoin, "the check", |it| it.problem.is_empty());
+    checked.await.unwrap();
+}
