@@ -173,9 +173,7 @@ impl Owner {
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));
             RestorePoint { parent, listing }.write(timeline.storage())?;
         }
-        Waivers::renew(&self.recent_line(timeline), |waivers, child, former| {
-            waivers.accept(child, former, None)
-        })?;
+        Waivers::accept_all(&self.recent_line(timeline))?;
         let decided = Self {
             line: self.line,
             undone_line: self.undone_line,
@@ -197,7 +195,7 @@ impl Owner {
             parent.head().ok()?.map(|_| parent)
         };
         for timeline in successors(Some(tip.clone()), parent).take(1 + Self::FORMERS_MAX) {
-            if !self.line.iter().any(|it| it == timeline.id()) {
+            if !self.has_in_line(timeline.id()) {
                 self.line.insert(0, timeline.id().to_owned());
             }
         }
@@ -249,6 +247,11 @@ impl Owner {
     pub fn is_past_of_another(&self, id: &str) -> bool {
         let is_sole_owner = self.timeline() == Some(id) && self.contested_by.is_none();
         !is_sole_owner && self.line.iter().chain(&self.disputed).any(|it| it == id)
+    }
+
+    /// Whether the timeline `id` is the owner or a former one.
+    pub fn has_in_line(&self, id: &str) -> bool {
+        self.line.iter().any(|it| it == id)
     }
 
     /// Whether the timeline `id` is in the line, or in the one that an operator has undone.

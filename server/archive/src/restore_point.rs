@@ -68,24 +68,6 @@ impl RestorePoint {
         self.parent.timeline != other.id() && self.listed_end(other) > Some(Position::default())
     }
 
-    /// Whether an operator may have restored `timeline`, or have decided since it began.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn may_have_chosen(timeline: &Timeline) -> Result<bool, Error> {
-        let Some(last): Option<Self> = document::read(timeline.storage(), NAME)? else {
-            return Ok(false);
-        };
-        let is_own = timeline
-            .source()?
-            .is_some_and(|it| it.parent == last.parent);
-        Ok(match last.listing {
-            Some(listing) => is_own || listing.ends.contains_key(timeline.id()),
-            // The record of an unattended restore has replaced that of any operator.
-            None => !is_own,
-        })
-    }
-
     /// Whether an operator chose a point in the past of `other`, and so wants nothing after it.
     pub fn gives_up_end_of(&self, other: &Timeline) -> bool {
         let end = self.listed_end(other).map(|it| it.revision);

@@ -21,11 +21,6 @@ pub struct SeenRecords {
 }
 
 impl SeenRecords {
-    /// Those of the last restore, unless the object is missing or cannot be read.
-    pub(crate) fn last(storage: &dyn Storage) -> Option<Self> {
-        document::read(storage, NAME).ok()?
-    }
-
     /// Looks into every timeline, for the listing at `time`.
     ///
     /// # Errors
@@ -38,7 +33,7 @@ impl SeenRecords {
         Ok(Self { time, names })
     }
 
-    /// `None` if the quoinctl that has made `listing` is older than 0.12.30.
+    /// `None` if the object is lost, or `listing` is of a quoinctl before 0.12.30.
     ///
     /// # Errors
     /// The storage failed.

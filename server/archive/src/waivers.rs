@@ -3,6 +3,9 @@
 //! Later writes of a former owner, and its records of a standby, show that the owner may have begun
 //! with a part of the archive. An operator's decision waives those that the operator knew of. Each
 //! owner inherits the list, so it needs no clock, and no record that a later restore replaces.
+//!
+//! Only a decision waives what is present, and only when it is taken. A list that is missing later
+//! is made from records alone, so its loss can cause a needless contest, but hides nothing.
 
 use std::collections::BTreeSet;
 
@@ -18,77 +21,75 @@ pub(crate) const STEM: &str = "waived";
 pub struct Waivers(BTreeSet<String>);
 
 impl Waivers {
-    /// `None` until `timeline` has been the heir or the owner under 0.12.29 or later.
+    /// The list of the first of `line`, in which its former owners follow it. `None` if that is
+    /// lost, or until the timeline has been the heir or the owner under 0.12.29 or later.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn of(timeline: &Timeline) -> Result<Option<Self>, Error> {
+    pub fn of_first(line: &[Timeline]) -> Result<Option<Self>, Error> {
+        match line {
+            [own, _, ..] => Self::of(own),
+            _ => Ok(Some(Self::default())),
+        }
+    }
+
+    fn of(timeline: &Timeline) -> Result<Option<Self>, Error> {
         document::read(timeline.storage(), &timeline.document(STEM))
     }
 
-    /// The number of timelines in `line` before the newest former owner that has a list.
-    pub fn unlisted_count(line: &[Timeline]) -> usize {
-        let is_unlisted = |it: &&Timeline| matches!(Self::of(it), Ok(None));
-        1 + line.iter().skip(1).take_while(is_unlisted).count()
-    }
-
-    /// Writes the list of the first of `line`: what it and an earlier owner have listed, and what
-    /// `add` adds for each timeline and the owner before it.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn renew(
-        line: &[Timeline],
-        mut add: impl FnMut(&mut Self, &Timeline, &Timeline) -> Result<(), Error>,
-    ) -> Result<Self, Error> {
-        let [own, _, ..] = line else {
-            return Ok(Self::default());
+    /// What the first of `line` waives without a decision of its own: the newest list of the
+    /// others, and the timelines that a standby among them has followed.
+    pub fn inherited(line: &[Timeline]) -> Self {
+        let [own, parent, ..] = line else {
+            return Self::default();
         };
         // A list that cannot be read, as in cold storage, waives nothing.
-        let listed = |timeline| Self::of(timeline).ok().flatten().unwrap_or_default();
-        let inherited = line.get(Self::unlisted_count(line)).map(listed);
-        let (mut waivers, formers) = (inherited.unwrap_or_default(), &line[1..]);
+        let newest = line[1..].iter().find_map(|it| Self::of(it).transpose());
+        let mut waivers = newest.and_then(Result::ok).unwrap_or_default();
+        for [child, former] in line[1..].array_windows() {
+            waivers.add_followed(child, former);
+        }
         // A further restore of a timeline may want the writes that an earlier one gave up.
         if let Ok(Some(source)) = own.source() {
             let restored = own.sibling(&source.parent.timeline);
             waivers.0.remove(&changes(&restored));
         }
-        waivers.0.extend(listed(own).0);
-        for (child, former) in line.iter().zip(formers) {
-            add(&mut waivers, child, former)?;
-        }
-        let is_current = |name: &String| formers.iter().any(|it| name.starts_with(it.id()));
-        waivers.0.retain(is_current);
-        document::write(own.storage(), &own.document(STEM), &waivers)?;
-        Ok(waivers)
+        waivers.add_followed(own, parent);
+        waivers
     }
 
-    /// Adds what an operator gives up of `former` by accepting `child` as the next owner. Without
-    /// `seen`, that operator knows the records that are there now.
+    /// Makes this the list of the first of `line`, and leaves out what is not in the others.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn accept(
-        &mut self,
-        child: &Timeline,
-        former: &Timeline,
-        seen: Option<&SeenRecords>,
-    ) -> Result<(), Error> {
-        // A standby has its data from the feed, and its primary may go on in the same archive.
-        let was_standby = has_followed(child, former).unwrap_or(false);
-        if was_standby {
-            self.0.extend(standby_records::names(former));
-            self.0.insert(changes(former));
+    pub fn write(&mut self, line: &[Timeline]) -> Result<(), Error> {
+        let [own, _, ..] = line else {
+            return Ok(());
+        };
+        (self.0).retain(|name| line[1..].iter().any(|it| name.starts_with(it.id())));
+        document::write(own.storage(), &own.document(STEM), self)
+    }
+
+    /// Writes the list of the first of `line`, which an operator has just named as the owner.
+    pub(crate) fn accept_all(line: &[Timeline]) -> Result<(), Error> {
+        let [own, parent, ..] = line else {
+            return Ok(());
+        };
+        let mut waivers = Self::inherited(line);
+        // The timeline's records may be in cold storage.
+        (waivers.0).extend(Self::of(own).ok().flatten().unwrap_or_default().0);
+        if let Ok(Some(point)) = RestorePoint::of(own) {
+            waivers.give_up(&point, parent);
         }
-        // A former owner's records may be in cold storage.
-        if let Ok(Some(point)) = RestorePoint::of(child) {
-            self.give_up(&point, former);
+        for former in &line[1..] {
+            waivers.add_records_of(former)?;
         }
-        match seen {
-            Some(seen) => self.0.extend(seen.names.iter().cloned()),
-            None => self.add_records_of(former)?,
-        }
-        Ok(())
+        waivers.write(line)
+    }
+
+    /// Adds the records of a standby that an operator's restore has found.
+    pub fn add_seen(&mut self, seen: SeenRecords) {
+        self.0.extend(seen.names);
     }
 
     /// Adds the later writes of `former`, if the operator who chose `point` has left some out.
@@ -99,46 +100,20 @@ impl Waivers {
         }
     }
 
-    /// Adds what the beginning of the owner `child` implies, for want of its list. An earlier
-    /// release has made none, or it has not been copied back yet.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn add_implied(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
-        // A former owner's records may be in cold storage.
-        match RestorePoint::may_have_chosen(child).unwrap_or(false) {
-            // Only a release that makes lists writes `seen.json`, so the list has been lost.
-            true => self.accept(child, former, SeenRecords::last(child.storage()).as_ref()),
-            false => self.add_forced(child, former),
-        }
-    }
-
-    /// Adds the records that `child` is known to have begun with, although it has never been the
-    /// owner. Nothing says what the operator has seen who restored such a timeline.
-    ///
-    /// # Errors
-    /// The storage failed.
-    pub fn add_for_guest(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
+    /// A standby has its data from the feed, and its primary may go on in the same archive.
+    fn add_followed(&mut self, child: &Timeline, former: &Timeline) {
         // The child's records may be in cold storage.
         if has_followed(child, former).unwrap_or(false) {
             self.0.extend(standby_records::names(former));
+            self.0.insert(changes(former));
         }
-        self.add_forced(child, former)
     }
 
-    /// Adds what a forced start of `child` waives: it waits for no record, and keeps the standby.
+    /// Adds the records of a standby that `former` has now, at the moment of a decision.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn add_forced(&mut self, child: &Timeline, former: &Timeline) -> Result<(), Error> {
-        match child.parent() {
-            Ok(Some(_)) => self.add_records_of(former),
-            _ => Ok(()),
-        }
-    }
-
-    /// Adds the records of a standby that `former` has now.
-    fn add_records_of(&mut self, former: &Timeline) -> Result<(), Error> {
+    pub fn add_records_of(&mut self, former: &Timeline) -> Result<(), Error> {
         self.0.extend(standby_records::present(former)?);
         Ok(())
     }
@@ -197,8 +172,7 @@ mod tests {
             own.write_source(&source).unwrap();
             let until = Some(until);
             own.write_followed(Followed { until, epoch: 3 }).unwrap();
-            let accept = |it: &mut Waivers, child: &_, former: &_| it.accept(child, former, None);
-            let waivers = Waivers::renew(&[own.clone(), former.clone()], accept).unwrap();
+            let waivers = Waivers::inherited(&[own.clone(), former.clone()]);
             assert_eq!(
                 waivers.has_writes_of(&former),
                 expected,
@@ -212,7 +186,7 @@ mod tests {
                     next.write_source(&source).unwrap();
                 }
                 let line = [next, own.clone(), former.clone()];
-                let inherited = Waivers::renew(&line, |_, _, _| Ok(())).unwrap();
+                let inherited = Waivers::inherited(&line);
                 assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
             }
         }
@@ -223,11 +197,9 @@ mod tests {
         let own = Timeline::new(Arc::new(Memory::default()), "20270109T182707.838Z-69f2adac");
         let former = own.sibling("20261231T202707.838Z-8898e7ef");
         former.write_standby().unwrap();
-        let add = |waivers: &mut Waivers, own: &_, former: &_| {
-            waivers.0.extend([changes(former), changes(own)]);
-            waivers.add_records_of(former)
-        };
-        Waivers::renew(&[own.clone(), former.clone()], add).unwrap();
+        let mut waivers = Waivers([changes(&former), changes(&own)].into());
+        waivers.add_records_of(&former).unwrap();
+        waivers.write(&[own.clone(), former.clone()]).unwrap();
         let written = document::read_bytes(own.storage(), &own.document(STEM)).unwrap();
         let recorded = include_str!("../testdata/waived.json");
         assert_eq!(String::from_utf8(written).unwrap(), recorded);

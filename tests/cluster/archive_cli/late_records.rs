@@ -6,7 +6,7 @@ use quoin_archive::Timeline;
 
 use super::fixture::Site;
 use super::latecomers::Event;
-use super::ownership::{BUMP, production};
+use super::ownership::{BUMP, production, start_and_write};
 use crate::wrong_data::copy;
 
 impl Site {
@@ -76,4 +76,28 @@ async fn an_owner_without_any_record_of_its_parent_hides_no_late_segments() {
     let said = site.restore(&format!("{BUMP} --take-over")).await;
     assert!(said.contains("has never seen"), "{said}");
     site.wait_logged("an older timeline has appeared").await;
+}
+
+#[tokio::test]
+async fn an_owner_that_has_lost_every_record_of_a_decision_waives_nothing() {
+    for event in [Event::OperatorRestore, Event::ForcedStart] {
+        let mut site = production().await;
+        site.suffer(event, 2).await;
+        site.bring_record_late();
+        let _ = fs::remove_file(site.path("archive/seen.json"));
+        site.cluster.start_all().unwrap();
+        site.wait_roles(&["rival", "rival"]).await;
+    }
+}
+
+#[tokio::test]
+async fn an_heir_without_the_record_of_its_restore_accepts_no_later_writes() {
+    let mut site = production().await;
+    let folder = site.first_folder();
+    site.hold_back_a_write_of(&folder).await;
+    let mut heir = site.claim("");
+    fs::remove_file(site.path("archive/restored.json")).unwrap();
+    copy(&site.path("whole"), &folder);
+    start_and_write(&mut heir, "heir").await;
+    site.wait_roles(&["rival", "rival"]).await;
 }

@@ -26,13 +26,20 @@ pub(super) fn outlive(
         read => read.and_then(Result::unwrap_or_default),
     };
     let chosen = chosen.as_ref();
-    let waivers = waivers(&line, owner, has_looked)?;
+    let waivers = match Waivers::of_first(&line)? {
+        Some(waivers) => waivers,
+        None => {
+            let mut waivers = waivers_by_records(&line, owner, has_looked)?;
+            waivers.write(&line).map(|()| waivers)?
+        }
+    };
     let succession = Succession {
         line: &line,
         owner,
-        waivers: Some(&waivers),
+        waivers: &waivers,
         chosen,
         is_unattended: owner.is_presumed,
+        is_first_look: !has_looked,
     };
     let mut late = succession.first_latecomer()?;
     let moved = own.outlive_except(|other, has_moved| {
@@ -42,7 +49,7 @@ pub(super) fn outlive(
             }
             return Ok(false);
         }
-        if late.is_none() && owner.line.iter().any(|it| it == other.id()) {
+        if late.is_none() && owner.has_in_line(other.id()) {
             // The head that is about to be recorded may have arrived just now.
             late = succession.first_latecomer()?;
         }
@@ -56,8 +63,9 @@ pub(super) fn outlive(
     if let Some(other) = &late {
         tracing::warn!(
             other,
-            "an older timeline has appeared or grown, and may have data that this cluster lacks; \
-             compare the two with `quoinctl archive list`"
+            "an older timeline has appeared or grown, and may have data that this cluster lacks, \
+             or has a record of a standby that no operator has accepted; compare the two with \
+             `quoinctl archive list`"
         );
     }
     owner.contested_by = late;
@@ -91,51 +99,49 @@ pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
     assert_eq!(owner.heir_timeline(), Some(own.id()));
     let mut next = owner.clone();
     next.inherit();
-    waivers(&next.recent_line(own), &next, false).map(drop)
+    let line = next.recent_line(own);
+    if Waivers::of_first(&line)?.is_some() {
+        return Ok(());
+    }
+    let mut waivers = waivers_by_records(&line, &next, false)?;
+    if own.parent()?.is_some() {
+        // A forced start waits for no record, and keeps the standby.
+        waivers.add_records_of(&line[1])?;
+    }
+    waivers.write(&line)
 }
 
-/// The list of the owner, which is the first of `line`. It is made if it is missing.
-fn waivers(line: &[Timeline], owner: &Owner, has_looked: bool) -> Result<Waivers, Error> {
-    let [own, _, ..] = line else {
-        return Ok(Waivers::default());
-    };
-    if let Some(waivers) = Waivers::of(own)? {
-        return Ok(waivers);
-    }
-    let unlisted = &line[usize::from(!has_looked)..Waivers::unlisted_count(line)];
-    let (point, seen) = match (!owner.is_presumed).then(|| restore_of(own)) {
+/// What the archive's records show the owner, which is the first of `line`, to have waived.
+fn waivers_by_records(
+    line: &[Timeline],
+    owner: &Owner,
+    has_looked: bool,
+) -> Result<Waivers, Error> {
+    let mut waivers = Waivers::inherited(line);
+    let restore = match (!owner.is_presumed).then(|| restore_of(&line[0])) {
         // Both objects may be in cold storage by now.
         Some(read) if has_looked => read.unwrap_or_default(),
-        read => read.transpose()?.unwrap_or_default(),
+        read => read.transpose()?.flatten(),
     };
-    let restored = point.as_ref().map(|it| it.parent.timeline.as_str());
-    let place = line.iter().position(|it| Some(it.id()) == restored);
-    // The operator has chosen the restored timeline over every owner since.
-    let left = &line[..place.map_or(0, |it| it + 1)];
-    Waivers::renew(line, |waivers, child, former| {
-        if let Some(point) = &point
-            && left.iter().any(|it| it.id() == former.id())
-        {
-            waivers.give_up(point, former);
+    if let Some((point, seen)) = restore {
+        // The operator has chosen the restored timeline over every owner since.
+        let place = line.iter().position(|it| it.id() == point.parent.timeline);
+        for former in line[1..].iter().take(place.unwrap_or(1)) {
+            waivers.give_up(&point, former);
         }
-        let is_own = child.id() == own.id();
-        // An earlier release has made no list for the child, or the list is lost.
-        let is_unlisted = unlisted.iter().any(|it| it.id() == child.id());
-        match owner.is_presumed {
-            false => waivers.accept(child, former, seen.as_ref()),
-            true if is_unlisted => waivers.add_implied(child, former),
-            true if is_own => waivers.add_forced(child, former),
-            true => Ok(()),
-        }
-    })
+        seen.into_iter().for_each(|it| waivers.add_seen(it));
+    }
+    Ok(waivers)
 }
 
 /// What the operator's restore of `own` has chosen and found.
-fn restore_of(own: &Timeline) -> Result<(Option<RestorePoint>, Option<SeenRecords>), Error> {
-    let point = RestorePoint::of(own)?;
-    let listing = point.as_ref().and_then(|it| it.listing.as_ref());
+fn restore_of(own: &Timeline) -> Result<Option<(RestorePoint, Option<SeenRecords>)>, Error> {
+    let Some(point) = RestorePoint::of(own)? else {
+        return Ok(None);
+    };
+    let listing = point.listing.as_ref();
     let seen = listing.map_or(Ok(None), |it| SeenRecords::of(own.storage(), it))?;
-    Ok((point, seen))
+    Ok(Some((point, seen)))
 }
 
 /// Whether `other` has objects that an operator could not see when the point was `chosen`.

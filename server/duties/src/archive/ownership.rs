@@ -237,7 +237,7 @@ fn settle(
             // This takes the heir's first look, and so accepts no more than that would have.
             latecomers::outlive(&heir, owner, false)?;
         }
-    } else if owner.is_presumed && owner.line.iter().any(|it| it == id) {
+    } else if owner.is_presumed && owner.has_in_line(id) {
         owner.contested_by.get_or_insert_with(|| id.to_owned());
     }
     Ok(())

@@ -37,9 +37,7 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
             let before = owner.line.split(|id| id == timeline.id()).next();
             // A forced or restored cluster that never took over may have been the source too.
             let mut guests = Timeline::all(storage)?;
-            guests.retain(|it| {
-                it.id() != timeline.id() && !owner.line.iter().any(|id| id == it.id())
-            });
+            guests.retain(|it| it.id() != timeline.id() && !owner.has_in_line(it.id()));
             followed(storage, before.unwrap_or_default(), &guests, &moving)?
         }
     };

@@ -38,12 +38,14 @@ pub struct Succession<'a> {
     pub line: &'a [Timeline],
     /// The archive's record.
     pub owner: &'a Owner,
-    /// The list of the first timeline, if the caller has read it.
-    pub waivers: Option<&'a Waivers>,
+    /// The list of the first timeline.
+    pub waivers: &'a Waivers,
     /// What the operator who restored the first timeline has seen.
     pub chosen: Option<&'a RestorePoint>,
     /// No operator's listing stands in for what these timelines began with.
     pub is_unattended: bool,
+    /// The first timeline runs, and has yet to record what it finds.
+    pub is_first_look: bool,
 }
 
 impl Succession<'_> {
@@ -61,28 +63,17 @@ impl Succession<'_> {
     /// Adds the late objects of the earlier timelines, newest first. A cluster that was replaced
     /// and still takes writes counts too: no clock can tell its objects from late ones.
     fn search(&self, late: &mut Vec<Latecomer>) -> Result<(), Error> {
-        let (mut listed, mut seen) = (self.waivers.cloned(), Vec::new());
+        let mut seen = Vec::new();
         for (place, [child, former]) in self.line.array_windows().enumerate() {
             seen.push(required_if(place == 0, child.recorded_outlived())?);
-            if listed.is_none() {
-                listed = required_if(place == 0, Waivers::of(child))?;
-            }
-            let mut waivers = listed.clone().unwrap_or_default();
-            match listed {
-                Some(_) => {}
-                None if self.owner.line.iter().any(|it| it == child.id()) => {
-                    waivers.add_implied(child, former)?;
-                }
-                None => waivers.add_for_guest(child, former)?,
-            }
             let mut report = |objects| {
                 let timeline = former.id().to_owned();
                 late.push(Latecomer { timeline, objects });
             };
-            if waivers.lacks_record_of(former)? {
+            if self.waivers.lacks_record_of(former)? {
                 report(LateObjects::StandbyRecord);
             }
-            if !waivers.has_writes_of(former)
+            if !self.waivers.has_writes_of(former)
                 && let Some(after) = self.known_end(former, &seen)?
                 && let Some(end) = grown_end(former, &self.line[..=place], after)?
             {
@@ -113,21 +104,21 @@ impl Succession<'_> {
                 return Ok(known);
             }
         }
-        // An owner records every folder that it finds, so this one was missing, or is younger.
-        let was_missing = seen.iter().any(Option::is_some);
-        // The owner that asks at its first look has yet to write its records.
-        let stopped = &self.line[usize::from(self.waivers.is_some())..seen.len()];
-        let is_unseen = || was_missing || stopped.iter().any(|it| self.has_lost_records(it));
-        Ok(chosen.or_else(|| is_unseen().then(|| recorded_end(self.owner, former))))
+        // An owner records every folder that it finds, so this one was missing or is younger, or
+        // the record is lost. An unattended first look has only its source to go by.
+        let is_excused = |place| place == 0 && self.is_first_look && self.is_unattended;
+        let mut laters = self.line.iter().zip(seen).enumerate();
+        let is_unseen = laters
+            .any(|(place, (it, seen))| seen.is_some() || !is_excused(place) && self.keeps_ends(it));
+        Ok(chosen.or_else(|| is_unseen.then(|| recorded_end(self.owner, former))))
     }
 
-    /// Whether an owner without `outlived.json` lacks its source too, so that nothing says what it
-    /// began with. A head without epochs is of a release that wrote neither.
-    fn has_lost_records(&self, timeline: &Timeline) -> bool {
-        let has_epochs = |head: Head| head.point().is_some();
+    /// Whether `timeline` should have an `outlived.json`. A head without epochs may be of a release
+    /// that wrote none.
+    fn keeps_ends(&self, timeline: &Timeline) -> bool {
+        let predates_epochs = |head: Head| head.point().is_none();
         self.owner.has_listed(timeline.id())
-            && matches!(timeline.made_from(), Ok(None))
-            && timeline.head().ok().flatten().is_some_and(has_epochs)
+            && !timeline.head().ok().flatten().is_some_and(predates_epochs)
     }
 }
 
@@ -197,8 +188,7 @@ pub fn is_unknown_predecessor(
 ) -> Result<bool, Error> {
     // An operator who went back to an earlier owner has not given up one that had no objects then.
     let is_given_up = || recorded_end(owner, other) > Position::default();
-    if owner.line.iter().any(|it| it == other.id()) || owner.has_listed(other.id()) && is_given_up()
-    {
+    if owner.has_in_line(other.id()) || owner.has_listed(other.id()) && is_given_up() {
         return Ok(false);
     }
     // The record needs no clock, but its folder may be in cold storage.
@@ -234,10 +224,9 @@ pub fn latecomers_of(
     catalogs: &[Catalog],
     owner: &Owner,
 ) -> Result<Vec<Latecomer>, Error> {
-    let is_owner = |id: &str| owner.line.iter().any(|it| it == id);
     // Timelines that never owned the archive may link the restored one to an owner.
     let past = ancestors(restored, catalogs).into_iter();
-    let links = Vec::from_iter(past.take_while(|it| !is_owner(it.id())));
+    let links = Vec::from_iter(past.take_while(|it| !owner.has_in_line(it.id())));
     // The heir looks no further back, and the operator gives up the owners after `restored`.
     let watched = owner.line.iter().rev().map(String::as_str);
     let watched = watched.take(Owner::FORMERS_MAX - links.len().min(1));
@@ -245,19 +234,21 @@ pub fn latecomers_of(
     let open = |id: &str| restored.timeline.sibling(id);
     let ids = links.iter().map(|it| it.id()).chain(owners.iter().copied());
     let line = Vec::from_iter(ids.map(open));
+    let listed = Waivers::of_first(&line)?;
     let succession = Succession {
         line: &line,
         owner,
-        waivers: None,
+        waivers: &listed.unwrap_or_else(|| Waivers::inherited(&line)),
         chosen: None,
         is_unattended: true,
+        is_first_look: false,
     };
     let (mut all, mut late) = (Vec::new(), Vec::new());
     succession.search(&mut all)?;
     for found in all {
         let other = open(&found.timeline);
         // The heir watches a link only as a stranger.
-        if is_owner(other.id())
+        if owner.has_in_line(other.id())
             || is_unknown_predecessor(&other, &restored.timeline, owner, &owner.line)?
         {
             late.push(found);

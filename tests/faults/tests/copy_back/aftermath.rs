@@ -1,8 +1,11 @@
 //! The time after the disaster. Nobody waits for the copy, and the operator names no timeline
 //! once production's can be seen, and so accepts no loss.
 
+use std::fs;
+
 use rand::RngExt;
 
+use crate::standby::{self, Record};
 use crate::{copier::Copier, host::Keys, world::World};
 
 const STEPS_DURING_COPY_MAX: usize = 3;
@@ -12,6 +15,8 @@ const STEPS_AFTER_COPY_MAX: usize = 2;
 enum Step {
     EmptyStart,
     Restore,
+    /// Without `--take-over`.
+    RestoreAsGuest,
     ForcedStart,
     Restart,
     /// A volume of an earlier time returns.
@@ -22,7 +27,7 @@ enum Step {
     RestoreByName,
 }
 
-const STEPS: [Step; 12] = {
+const STEPS: [Step; 14] = {
     use Step::*;
     [
         EmptyStart,
@@ -30,6 +35,8 @@ const STEPS: [Step; 12] = {
         EmptyStart,
         Restore,
         Restore,
+        Restore,
+        RestoreAsGuest,
         ForcedStart,
         Restart,
         OldVolume,
@@ -40,6 +47,10 @@ const STEPS: [Step; 12] = {
     ]
 };
 
+/// The records that tell what a timeline began with, and what an operator has decided.
+const OWN_RECORDS: [&str; 4] = ["outlived", "waived", "source", "parent"];
+const SHARED_RECORDS: [&str; 4] = ["owner", "restored", "seen", "claimant"];
+
 /// What a client and a monitoring system have seen of a member that serves.
 struct Served {
     is_right: bool,
@@ -49,17 +60,19 @@ struct Served {
 /// Returns whether a cluster has reported a sound backup of wrong data before the copy was
 /// complete. Only such a run puts the detection of late objects to the test.
 pub(crate) async fn live(world: &mut World) -> bool {
+    let mut record = Record::draw(world);
     let (mut copier, lost) = (Copier::new(world), world.wanted.clone());
     let (mut served, mut was_misled) = (None::<Served>, false);
     for _ in 0..world.random.random_range(1..=STEPS_DURING_COPY_MAX) {
         copier.copy_some(world);
-        served = step(world, served.is_some()).await;
+        served = step(world, served.is_some(), &mut record).await;
         was_misled |= served
             .as_ref()
-            .is_some_and(|it| it.is_sound && !it.is_right);
-        if world.random.random_ratio(1, 3) {
+            .is_some_and(|it| it.is_sound && (!it.is_right || record.is_some()));
+        if world.random.random() {
             world.tell("  stops");
             world.host().kill();
+            lose_records(world);
         }
     }
     copier.finish(world);
@@ -67,9 +80,11 @@ pub(crate) async fn live(world: &mut World) -> bool {
         // A member that was stopped has not seen the rest, so the next step must find it.
         served = match count == 0 && world.host().runs() {
             true => serve(world).await,
-            false => step(world, served.is_some()).await,
+            false => step(world, served.is_some(), &mut record).await,
         };
-        if served.as_ref().is_some_and(|it| !it.is_right) {
+        if let Some(served) = &served
+            && (!served.is_right || record.is_some() && !standby::is_production(world).await)
+        {
             assert!(world.host().settles_at(false).await, "false health");
         }
     }
@@ -79,8 +94,25 @@ pub(crate) async fn live(world: &mut World) -> bool {
     was_misled
 }
 
-/// `None` if the member then waits for an operator.
-async fn step(world: &mut World, has_data: bool) -> Option<Served> {
+/// Deletes some records at the top, and in the timelines that have begun since the disaster.
+fn lose_records(world: &mut World) {
+    let mut new = world.timelines();
+    new.retain(|id| !world.path("whole").join(id).exists());
+    let of_timeline = |id| OWN_RECORDS.map(|stem| format!("{id}/{stem}"));
+    let stems = new.iter().flat_map(of_timeline);
+    let stems = Vec::from_iter(stems.chain(SHARED_RECORDS.map(str::to_owned)));
+    let share = world.pick(&[0.0, 0.2, 0.5]);
+    for stem in stems {
+        if world.random.random_bool(share)
+            && fs::remove_file(world.path(&format!("archive/{stem}.json"))).is_ok()
+        {
+            world.tell(format!("  {stem}.json is lost"));
+        }
+    }
+}
+
+/// `None` if the member then waits for an operator. Takes the `record` if the step accepts it.
+async fn step(world: &mut World, has_data: bool, record: &mut Option<Record>) -> Option<Served> {
     let listed = world.timelines();
     // An operator who can see a part of production's timeline may give up the rest.
     let may_decide = !listed.contains(&world.timeline);
@@ -96,6 +128,7 @@ async fn step(world: &mut World, has_data: bool) -> Option<Served> {
     match step {
         Step::EmptyStart => world.lose_volume(),
         Step::Restore => drop(world.replace("archive --take-over")),
+        Step::RestoreAsGuest => drop(world.replace("archive")),
         Step::RestoreByName => {
             let id = world.pick(&listed);
             world.replace(&format!("archive --take-over --timeline={id}"));
@@ -106,7 +139,15 @@ async fn step(world: &mut World, has_data: bool) -> Option<Served> {
         Step::TakeOver => drop(world.take_over(&own.unwrap())),
     }
     world.host().start(&[]);
-    serve(world).await
+    let served = serve(world).await?;
+    if matches!(step, Step::Restore | Step::ForcedStart)
+        && record.as_ref().is_some_and(|it| it.has_arrived(world))
+        && standby::is_child_of_production(world).await
+    {
+        world.tell("  accepts the record");
+        *record = None;
+    }
+    Some(served)
 }
 
 /// A client writes to the member, unless that waits for an operator.

@@ -3,11 +3,13 @@
 //! A seed gives an archive a random `history` of owners, destroys the cluster, and then mixes the
 //! copy with starts and restores (`aftermath`). The oracle knows only the keys that were written:
 //! once the copy is complete, a cluster without production's keys must not report a sound backup.
+//! Nor must one that has begun without the record of production's `standby`.
 
 mod aftermath;
 mod copier;
 mod history;
 mod host;
+mod standby;
 mod world;
 
 use std::{env, ops::Range, panic, thread};
