@@ -40,21 +40,20 @@ impl Waivers {
     /// What the first of `line` waives without a decision of its own: the newest list of the
     /// others, and the timelines that a standby among them has followed.
     pub fn inherited(line: &[Timeline]) -> Self {
-        let [own, parent, ..] = line else {
-            return Self::default();
-        };
         // A list that cannot be read, as in cold storage, waives nothing.
-        let newest = line[1..].iter().find_map(|it| Self::of(it).transpose());
-        let mut waivers = newest.and_then(Result::ok).unwrap_or_default();
-        for [child, former] in line[1..].array_windows() {
+        let mut lists = line.iter().enumerate().skip(1);
+        let newest = lists.find_map(|(place, it)| Some((place, Self::of(it).ok()??)));
+        let (place, mut waivers) = newest.unwrap_or((line.len(), Self::default()));
+        for [child, former] in line.array_windows().take(place).rev() {
+            // A further restore of a timeline may want the writes that an earlier one gave up.
+            let restored = child.made_from().ok().flatten();
+            let restored = restored.map(|it| changes(&child.sibling(&it.timeline)));
+            waivers.0.retain(|name| match &restored {
+                Some(restored) => name != restored,
+                None => !name.ends_with(Kind::Segment.folder()),
+            });
             waivers.add_followed(child, former);
         }
-        // A further restore of a timeline may want the writes that an earlier one gave up.
-        if let Ok(Some(source)) = own.source() {
-            let restored = own.sibling(&source.parent.timeline);
-            waivers.0.remove(&changes(&restored));
-        }
-        waivers.add_followed(own, parent);
         waivers
     }
 
@@ -182,14 +181,35 @@ mod tests {
             // The next owner inherits that, unless it is a restore of the same timeline.
             for (began, is_restore) in [(3, false), (4, true)] {
                 let next = own.sibling(&Timeline::new_id(began));
-                if is_restore {
-                    next.write_source(&source).unwrap();
+                let mut source = source.clone();
+                if !is_restore {
+                    own.id().clone_into(&mut source.parent.timeline);
                 }
+                next.write_source(&source).unwrap();
                 let line = [next, own.clone(), former.clone()];
                 let inherited = Waivers::inherited(&line);
                 assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
             }
         }
+    }
+
+    #[test]
+    fn a_lost_list_does_not_revive_the_waiver_that_its_restore_has_ended() {
+        let first = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
+        let line = [4, 3, 2, 1].map(|began| match began {
+            1 => first.clone(),
+            _ => first.sibling(&Timeline::new_id(began)),
+        });
+        Waivers([changes(&first)].into()).write(&line[2..]).unwrap();
+        let is_waived_after = |child: &Timeline, parent: &Timeline| {
+            let parent = Parent::up_to(parent.id(), Position::default());
+            child.write_parent(&parent).unwrap();
+            Waivers::inherited(&line).has_writes_of(&first)
+        };
+        // Nothing says yet what the second timeline was made from.
+        assert!(!is_waived_after(&line[0], &line[1]));
+        assert!(is_waived_after(&line[1], &line[2]));
+        assert!(!is_waived_after(&line[1], &first));
     }
 
     #[test]

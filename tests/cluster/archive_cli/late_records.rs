@@ -101,3 +101,15 @@ async fn an_heir_without_the_record_of_its_restore_accepts_no_later_writes() {
     start_and_write(&mut heir, "heir").await;
     site.wait_roles(&["rival", "rival"]).await;
 }
+
+#[tokio::test]
+async fn no_owner_is_presumed_whose_link_to_a_former_one_is_lost() {
+    let mut site = production().await;
+    site.suffer(Event::Loss, 2).await;
+    let own = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.wait_roles(&["former owner", "owner"]).await;
+    fs::remove_file(site.path(&format!("archive/{own}/source.json"))).unwrap();
+    site.wait_roles(&["successor"; 2]).await;
+}

@@ -69,7 +69,7 @@ pub struct Catalog {
     /// The missing record of a later epoch whose objects pass the end, and may be this history's.
     lost_epoch: Option<String>,
     outlived: Outlived,
-    /// The owner's record begins with it.
+    /// The owner's record begins with it, or it has been the owner beside no other timeline.
     is_first_owner: bool,
 }
 
@@ -105,7 +105,7 @@ impl Catalog {
         let catalogs = owner.all_timelines(storage)?.into_iter().map(read);
         let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
         for catalog in &mut catalogs {
-            catalog.is_first_owner = owner.line.first().is_some_and(|id| id == catalog.id());
+            catalog.is_first_owner |= owner.line.first().is_some_and(|id| id == catalog.id());
         }
         catalogs.retain(|it| {
             it.end() > Position::default() && !it.awaits_first_base()
@@ -198,7 +198,9 @@ impl Catalog {
     fn list(timeline: Timeline) -> Result<Self, Error> {
         // A leader writes segments, a base that they reach, and the head in this order.
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
-        (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
+        let outlived = timeline.recorded_outlived()?;
+        catalog.is_first_owner = outlived.as_ref().is_some_and(Outlived::is_empty);
+        (catalog.parent, catalog.outlived) = (timeline.parent()?, outlived.unwrap_or_default());
         catalog.overtaken_time = timeline.overtaken_time()?;
         catalog.followed_until = timeline.followed()?.and_then(|it| it.until);
         catalog.is_superseded = timeline.is_superseded()?;
@@ -444,7 +446,7 @@ impl Catalog {
     }
 
     /// An owner has had a base, so its first head would be an outdated one.
-    fn has_owned(&self) -> bool {
+    pub(super) fn has_owned(&self) -> bool {
         self.is_first_owner || !self.outlived.is_empty()
     }
 

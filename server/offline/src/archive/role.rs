@@ -5,7 +5,7 @@
 use quoin_archive::Owner;
 
 use super::catalog::Catalog;
-use super::descent::{ancestors, narrow_to_common_past, view_from};
+use super::descent::{ancestors, are_related, narrow_to_common_past, view_from};
 
 /// The standing of a timeline in its archive. Of two that are no rivals, the greater is the later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +110,11 @@ fn has_claim(last: &Catalog, all: &[Catalog]) -> bool {
     // No release that records parents or epochs leaves an archive without an owner.
     let has_had_owner =
         last.parent.is_some() || others.clone().any(|it| it.lineage.last().is_some());
-    !has_had_owner || others.all(|it| last.has_seen(it.id()) && !it.has_seen(last.id()))
+    let is_earlier = |it: &Catalog| last.has_seen(it.id()) && !it.has_seen(last.id());
+    // An unrelated owner may be an ancestor whose child has lost its record. The line would lack
+    // it, and nobody would watch it for late objects.
+    let is_placed = |it: &Catalog| !it.has_owned() || are_related(last, it, all);
+    !has_had_owner || others.all(|it| is_earlier(it) && is_placed(it))
 }
 
 /// `catalogs` by their revisions, if the last one continues all others; otherwise none.
