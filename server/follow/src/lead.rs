@@ -127,6 +127,8 @@ async fn run_session(
         match duty {
             Duty::None => pending().await,
             Duty::Follow => {
+                // If this leader makes the cut, it raises the fence itself.
+                local.note_checked_fence();
                 inbound::run(&session, *needs_snapshot, |following| {
                     *needs_snapshot = false;
                     work.send_replace(Work::Following(following));

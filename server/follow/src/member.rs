@@ -84,7 +84,7 @@ pub(crate) struct Figures {
     pub(crate) etcd_members: Vec<u64>,
     /// How long a rollback would take, in words.
     pub(crate) rollback_time: Option<String>,
-    /// This leader has looked at etcd's fence and revision, or has reported why it could not.
+    /// The leader has raised or seen etcd's fence, or has reported why it could not.
     pub(crate) has_checked_fence: bool,
 }
 
@@ -445,6 +445,11 @@ impl Local {
     pub(crate) fn note_current(&self, at: Instant) {
         self.figures
             .send_modify(|figures| figures.current_at = Some(at));
+    }
+
+    pub(crate) fn note_checked_fence(&self) {
+        let changes = |it: &mut Figures| !std::mem::replace(&mut it.has_checked_fence, true);
+        self.figures.send_if_modified(changes);
     }
 
     pub(crate) fn note_source_term(&self, term: u64) {

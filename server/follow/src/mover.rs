@@ -254,15 +254,12 @@ impl Mover {
                 self.local.term().ok_or(Error::Superseded)?,
             );
             let mut answer = Answer::default();
-            let is_unchecked = question.is_for_status() && self.stays_unchecked().await;
             if let Err(error) = self.decide(question, term, &mut answer).await {
                 answer.refusal = Some(error_chain(&error));
                 answer.reason = error.reason().map_or("", Reason::name).to_owned();
             }
+            self.await_first_check().await;
             answer.status = self.local_status();
-            if is_unchecked && answer.status.problem.is_empty() {
-                status::UNCHECKED.clone_into(&mut answer.status.problem);
-            }
             let users_at = self.local.figures.borrow().users_current_at;
             let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
             answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
@@ -278,12 +275,12 @@ impl Mover {
         .boxed()
     }
 
-    /// Gives a new leader a moment for its first look at etcd in a rollback window. Anything may
-    /// have happened to etcd while this cluster was stopped.
-    async fn stays_unchecked(&self) -> bool {
-        let mut figures = self.local.figures.subscribe();
-        let checked = figures.wait_for(|it| it.has_checked_fence || !it.problem.is_empty());
-        self.local.mark().has_way_back() && timeout(STATUS_TIMEOUT / 2, checked).await.is_err()
+    /// Gives a new leader a moment for its first look at etcd, so that a sound fence shows no
+    /// problem.
+    async fn await_first_check(&self) {
+        let (mark, mut figures) = (self.local.mark(), self.local.figures.subscribe());
+        let checked = figures.wait_for(|it| !status::is_fence_unchecked(&mark, it));
+        let _ = timeout(STATUS_TIMEOUT / 2, checked).await;
     }
 
     async fn decide(

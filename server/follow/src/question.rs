@@ -104,17 +104,14 @@ impl Answer {
             activity: status.activity.clone(),
             problem: status.problem.clone(),
             etcd_members: self.etcd_members.clone(),
+            // If the leader has not, its problem says so.
+            has_checked_fence: true,
             ..Figures::default()
         };
     }
 }
 
 impl Question {
-    /// Whether a client has asked for the status.
-    pub(crate) fn is_for_status(&self) -> bool {
-        self.encoded_len() == 0
-    }
-
     pub(crate) async fn ask(&self, local: &Local) -> Result<Answer, Refusal> {
         let answer = local.call_leader(Tag::Move, &self.encode_to_vec()).await;
         let answer = answer.ok().and_then(|it| Answer::decode(it).ok());

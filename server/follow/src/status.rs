@@ -26,8 +26,8 @@ pub(crate) const RECORDING: &str = "recording the standby in the archive";
 /// The same holds for this problem.
 pub(crate) const LEADERLESS: &str =
     "no leader of this release answers, so the phase may have changed";
-pub(crate) const UNCHECKED: &str =
-    "etcd has not yet answered this leader, so its fence and its writes are unknown";
+const UNCHECKED: &str =
+    "etcd has not answered since the last start or election, so its fence is not confirmed";
 const UNRECORDED: &str = "is not confirmed, so an unattended restore could take writes beside \
     that standby; repair the archive's storage, or wait for its first base";
 
@@ -121,6 +121,7 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         && local.revision() > mark.mirrored_revision
         && Note::ReverseReplication.is_set(local);
     let behind = is_behind.then(|| BEHIND.to_owned());
+    let unchecked = is_fence_unchecked(mark, figures).then(|| UNCHECKED.to_owned());
     let tie = (local.alarms.is_tied() && mark.phase() != MovePhase::None).then(|| TIE.to_owned());
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
@@ -131,11 +132,17 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         .chain(&rival)
         .chain(stale)
         .chain(&behind)
+        .chain(&unchecked)
         .chain(&redial)
         .chain(figures.concerns.values());
     let others = others.filter(|it| !figures.problem.contains(it.as_str()));
     let all = others.chain([&figures.problem]).filter(|it| !it.is_empty());
     Vec::from_iter(all.map(String::as_str)).join(". Also: ")
+}
+
+/// Anything may have happened to etcd while this cluster was stopped, or had no leader.
+pub(crate) fn is_fence_unchecked(mark: &MoveMark, figures: &Figures) -> bool {
+    mark.has_way_back() && !figures.has_checked_fence && figures.problem.is_empty()
 }
 
 /// The next step while the rollback window is open.

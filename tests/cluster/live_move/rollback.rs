@@ -519,6 +519,9 @@ async fn a_leader_that_has_not_yet_seen_the_fence_reports_that() {
     etcd.process(0).unwrap().pause().unwrap();
     quoin.start_all().unwrap();
     quoin.wait_ready().await.unwrap();
+    let port = quoin.member(0).unwrap().client_port;
+    let has_problem = http::metric(port, "quoin_move_has_problem").await;
+    assert_eq!(has_problem.unwrap(), 1.0);
     assert_ne!(moving::status(&quoin, 0).await.unwrap().problem, "");
     etcd.process(0).unwrap().resume().unwrap();
     let checked = moving::wait_status(&quoin, "the check", |it| it.problem.is_empty());

@@ -17,7 +17,7 @@ use super::mirror::{Mirror, OUT_OF_TURN, Progress};
 use super::window::{Guarding, Steering};
 use super::{lookout, outlook, renewals::Renewals, settling::Unanswered, strays};
 use crate::error::{Error, Result, within};
-use crate::member::{Concern, Figures, Local, TICK, step};
+use crate::member::{Concern, Local, TICK, step};
 use crate::source::{Connection, fence};
 use crate::{notes::Note, session::Session};
 
@@ -49,7 +49,7 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
             let is_problem = failures_count > 1 || session.mark().has_way_back();
             let error = result.as_ref().err().filter(|_| is_problem);
             session.report(error);
-            note_checked(session);
+            session.note_checked_fence();
             let lasting = error.filter(|it| mirror.is_lasting(it));
             *guarding.obstacle.lock() = lasting.map(Error::to_string);
             if !matches!(result, Ok(Progress::Behind)) {
@@ -65,11 +65,6 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
         never = Box::pin(outlook::run(session)) => never,
         never = Box::pin(lookout::run(guarding, renewals)) => never,
     }
-}
-
-fn note_checked(local: &Local) {
-    let changes = |it: &mut Figures| !std::mem::replace(&mut it.has_checked_fence, true);
-    local.figures.send_if_modified(changes);
 }
 
 /// A promotion has not fenced an etcd that is cut off, and `redials` takes some rounds to say so.
@@ -131,11 +126,11 @@ impl Mirror<'_> {
             self.list_leases(&etcd).await?;
         }
         self.check_history(&etcd).await?;
-        note_checked(session);
         self.recognise(&etcd).await?;
         if last_shared::has_other_users(session, &etcd).await? {
             report(session, OTHER_USERS, "etcd's users or roles have changed").await?;
         }
+        session.note_checked_fence();
         if !self.guarding.may_write() {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
