@@ -198,19 +198,22 @@ impl Timeline {
         listed
     }
 
-    /// The other timelines of the archive: the listed ones, and the `known` ones. A listing that
-    /// lacks this one is an error, because it may hide a rival as well.
+    /// Fails if `listed` lacks this timeline, because it may then hide a rival as well.
+    pub(crate) fn check_listed(&self, listed: &[Self]) -> Result<(), Error> {
+        if listed.iter().any(|it| it.id() == self.id()) {
+            return Ok(());
+        }
+        let short = io::Error::other(format!("the listing lacks timeline {}", self.id()));
+        Err(Error::storage("list", "the archive")(short))
+    }
+
+    /// The other timelines of the archive: the listed ones, and the `known` ones.
     pub(crate) fn others<'a>(
         &self,
         known: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<Self>, Error> {
         let listed = Self::all(&self.storage)?;
-        if listed.iter().all(|it| it.id() != self.id()) {
-            let short = format!("the listing lacks timeline {}", self.id());
-            return Err(Error::storage("list", "the archive")(io::Error::other(
-                short,
-            )));
-        }
+        self.check_listed(&listed)?;
         let known = known.map(String::as_str).filter(|id| is_id(id));
         let mut all = Self::all_with(&self.storage, listed, known);
         all.retain(|it| it.id() != self.id());

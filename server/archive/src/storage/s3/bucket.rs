@@ -52,12 +52,27 @@ impl Bucket {
     }
 
     /// Lists the keys with the prefix `start`, page by page, beginning after `start` + `after`.
+    /// A gateway may list nothing for a moment, and readers conclude much from an empty folder, so
+    /// that answer must come twice.
     fn pages(
         &self,
         start: &str,
         after: &str,
         visit: &mut dyn FnMut(ListResult) -> ControlFlow<()>,
     ) -> io::Result<()> {
+        if !self.pages_once(start, after, visit)? {
+            self.pages_once(start, after, visit)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether there was a key.
+    fn pages_once(
+        &self,
+        start: &str,
+        after: &str,
+        visit: &mut dyn FnMut(ListResult) -> ControlFlow<()>,
+    ) -> io::Result<bool> {
         let prefix = self.prefix.clone() + start;
         let mut offset = (!after.is_empty()).then(|| prefix.clone() + after);
         let (mut token, mut highest, mut empty_count) = (None, String::new(), 0);
@@ -87,7 +102,7 @@ impl Bucket {
             }
             token = page.page_token.filter(|next| !next.is_empty());
             if visit(page.result).is_break() || token.is_none() {
-                return Ok(());
+                return Ok(!highest.is_empty());
             }
         }
         Err(io::Error::other(format!(

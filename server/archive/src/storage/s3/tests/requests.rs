@@ -2,7 +2,7 @@
 
 use std::{fs, io, time::Duration};
 
-use super::server::{EMPTY, Server, keys, limits, refusal, response, with_header};
+use super::server::{EMPTY, LISTED, Server, keys, limits, refusal, response, with_header};
 use crate::Storage;
 use crate::storage::s3::upload::{PART_BYTES, part_bytes};
 use crate::storage::s3::{
@@ -88,6 +88,15 @@ fn a_web_page_or_an_endless_listing_is_an_error() {
         let error = server.bucket().folders().unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");
         assert_eq!(server.methods().len(), pages.len());
+    }
+}
+
+#[test]
+fn an_empty_listing_counts_only_if_it_is_repeated() {
+    for (answers, count) in [(&[LISTED][..], 1), (&[EMPTY, LISTED], 1), (&[EMPTY; 2], 0)] {
+        let server = Server::start(&Vec::from_iter(answers.iter().map(|it| response(200, it))));
+        assert_eq!(server.bucket().folders().unwrap().len(), count);
+        assert_eq!(server.methods().len(), answers.len());
     }
 }
 

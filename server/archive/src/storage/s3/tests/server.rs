@@ -11,6 +11,8 @@ use tempfile::NamedTempFile;
 use crate::storage::s3::{Bucket, retry::Limits};
 
 pub(super) const EMPTY: &str = "<ListBucketResult/>";
+pub(super) const LISTED: &str =
+    "<ListBucketResult><CommonPrefixes><Prefix>a/</Prefix></CommonPrefixes></ListBucketResult>";
 pub(super) const BEGUN: &str = "<Result><UploadId>u</UploadId></Result>";
 pub(super) const COMPLETED: &str = "<Result><ETag>e</ETag></Result>";
 

@@ -3,7 +3,7 @@
 use std::{cell::Cell, io, rc::Rc, time::Duration};
 
 use super::server::{
-    BEGUN, COMPLETED, EMPTY, STALL, Server, header, keys, limits, refusal, response, with_header,
+    BEGUN, COMPLETED, LISTED, STALL, Server, header, keys, limits, refusal, response, with_header,
 };
 use crate::storage::s3::{Bucket, retry::Limits, upload::PART_BYTES};
 use crate::storage::{Storage, Supervisor, supervised};
@@ -130,7 +130,7 @@ fn troubled(bodies: &[&str]) -> Server {
         ]
     });
     Server::start(&Vec::from_iter(
-        [response(200, EMPTY)].into_iter().chain(steps),
+        [response(200, LISTED)].into_iter().chain(steps),
     ))
 }
 
@@ -201,7 +201,7 @@ fn a_completion_whose_answer_is_lost_counts_only_if_the_object_is_there() {
 
 #[test]
 fn a_server_that_never_answered_or_was_given_up_fails_quickly() {
-    let server = Server::start(&[String::new(), response(200, EMPTY), String::new()]);
+    let server = Server::start(&[String::new(), response(200, LISTED), String::new()]);
     let limits = Limits {
         request: Duration::from_nanos(1),
         ..limits()
