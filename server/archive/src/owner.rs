@@ -7,7 +7,7 @@
 //! No storage needs conditional writes: the object changes only at such events, the operator's
 //! command reads it back, and every leader reads it at intervals, so a lost update raises an alert.
 
-use std::{collections::BTreeSet, iter::successors, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
@@ -162,9 +162,9 @@ impl Owner {
     /// # Errors
     /// The storage failed.
     pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
-        self.begin_line(timeline);
         self.end_contest(timeline.id());
         self.extend_line(timeline.id());
+        self.add_ancestors(timeline);
         timeline.outlive_others()?;
         // The source may be in cold storage.
         if let Ok(Some(source)) = timeline.source() {
@@ -183,20 +183,17 @@ impl Owner {
         decided.write(timeline.storage())
     }
 
-    /// Replaces a line that is lost by `tip` and its last ancestors, so that the next owner looks
-    /// for late objects in them.
-    pub fn begin_line(&mut self, tip: &Timeline) {
-        if !self.line.is_empty() {
-            return;
-        }
-        // A folder that is deleted or in cold storage ends the line.
-        let parent = |child: &Timeline| {
-            let parent = child.sibling(&child.made_from().ok()??.timeline);
-            parent.head().ok()?.map(|_| parent)
-        };
-        for timeline in successors(Some(tip.clone()), parent).take(1 + Self::FORMERS_MAX) {
-            if !self.has_in_line(timeline.id()) {
-                self.line.insert(0, timeline.id().to_owned());
+    /// Puts the last ancestors of the new owner `own` into the line, so that it looks for late
+    /// objects in them. They may never have owned the archive, or the line may have been lost.
+    pub fn add_ancestors(&mut self, own: &Timeline) {
+        assert_eq!(self.timeline(), Some(own.id()));
+        let mut place = self.line.len() - 1;
+        for ancestor in own.ancestors().take(Self::FORMERS_MAX) {
+            match self.line.iter().position(|it| it == ancestor.id()) {
+                Some(found) => place = found,
+                // The operator has deleted its folder.
+                None if matches!(ancestor.head(), Ok(None)) => return,
+                None => self.line.insert(place, ancestor.id().to_owned()),
             }
         }
     }
@@ -272,9 +269,18 @@ impl Owner {
     /// The listed timelines and those that this object names, which a short listing cannot hide.
     ///
     /// # Errors
-    /// The storage failed.
+    /// The storage failed, or its listing lacks an owner that is there.
     pub fn all_timelines(&self, storage: &Arc<dyn Storage>) -> Result<Vec<Timeline>, Error> {
-        let listed = Timeline::all(storage)?;
+        let mut listed = Timeline::all(storage)?;
+        if let Some(id) = self.timeline()
+            && let owner = Timeline::new(Arc::clone(storage), id)
+            && owner.check_listed(&listed).is_err()
+            && owner.head()?.is_some()
+        {
+            // The folder may have arrived since the first listing.
+            listed = Timeline::all(storage)?;
+            owner.check_listed(&listed)?;
+        }
         Ok(Timeline::all_with(storage, listed, self.named_timelines()))
     }
 

@@ -1,7 +1,7 @@
 //! The objects that relate a timeline to other histories: its parent, its epochs, and the
 //! timelines that it has outlived.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::successors};
 
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{EpochId, Lineage};
@@ -85,6 +85,13 @@ impl Timeline {
             None => Ok(self.source()?.map(|it| it.parent)),
             parent => Ok(parent),
         }
+    }
+
+    /// The timelines that this one was made from, newest first. A record that is lost or in cold
+    /// storage ends them. The caller must bound them, because damaged records can form a cycle.
+    pub(crate) fn ancestors(&self) -> impl Iterator<Item = Self> {
+        let parent = |child: &Self| Some(child.sibling(&child.made_from().ok()??.timeline));
+        successors(parent(self), parent)
     }
 
     /// Records the parent.

@@ -71,14 +71,14 @@ impl Waivers {
 
     /// Writes the list of the first of `line`, which an operator has just named as the owner.
     pub(crate) fn accept_all(line: &[Timeline]) -> Result<(), Error> {
-        let [own, parent, ..] = line else {
+        let [own, _, ..] = line else {
             return Ok(());
         };
         let mut waivers = Self::inherited(line);
         // The timeline's records may be in cold storage.
         (waivers.0).extend(Self::of(own).ok().flatten().unwrap_or_default().0);
         if let Ok(Some(point)) = RestorePoint::of(own) {
-            waivers.give_up(&point, parent);
+            waivers.give_up(&point, line);
         }
         for former in &line[1..] {
             waivers.add_records_of(former)?;
@@ -91,11 +91,17 @@ impl Waivers {
         self.0.extend(seen.names);
     }
 
-    /// Adds the later writes of `former`, if the operator who chose `point` has left some out.
-    /// `former` must not be older than the restored timeline.
-    pub fn give_up(&mut self, point: &RestorePoint, former: &Timeline) {
-        if point.gives_up_end_of(former) || point.passes_over(former) {
-            self.0.insert(changes(former));
+    /// Adds the later writes that the operator has left out who chose `point` for the first of
+    /// `line`: those after the point, and those of the owners that its ancestors have bypassed.
+    pub fn give_up(&mut self, point: &RestorePoint, line: &[Timeline]) {
+        let ancestors = Vec::from_iter(line[0].ancestors().take(line.len()));
+        let is_ancestor = |it: &Timeline| ancestors.iter().any(|other| other.id() == it.id());
+        // An owner before the last known ancestor may be one whose child has lost its record.
+        let last = line.iter().rposition(is_ancestor).unwrap_or(0);
+        for former in line.iter().skip(1).take(last) {
+            if point.gives_up_end_of(former) || !is_ancestor(former) && point.passes_over(former) {
+                self.0.insert(changes(former));
+            }
         }
     }
 

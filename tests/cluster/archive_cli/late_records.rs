@@ -113,3 +113,46 @@ async fn no_owner_is_presumed_whose_link_to_a_former_one_is_lost() {
     fs::remove_file(site.path(&format!("archive/{own}/source.json"))).unwrap();
     site.wait_roles(&["successor"; 2]).await;
 }
+
+#[tokio::test]
+async fn an_heir_without_the_record_of_its_restore_accepts_no_unknown_owner() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    copy(&site.path("archive"), &site.path("early"));
+    site.suffer(Event::Loss, 2).await;
+    let late = site.wait_line(2).await.remove(1);
+    site.cluster.kill_all().unwrap();
+    fs::rename(site.path("archive"), site.path("whole")).unwrap();
+    fs::rename(site.path("early"), site.path("archive")).unwrap();
+    let mut heir = site.claim("");
+    fs::remove_file(site.path("archive/restored.json")).unwrap();
+    let [from, to] = ["whole", "archive"].map(|it| site.path(it).join(&late));
+    copy(&from, &to);
+    start_and_write(&mut heir, "heir").await;
+    site.wait_roles(&["former owner", "rival", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_take_over_watches_every_ancestor_although_some_have_never_been_the_owner() {
+    for is_record in [false, true] {
+        let mut site = production().await;
+        let folder = site.first_folder();
+        site.hold_back_a_write_of(&folder).await;
+        for _ in 0..2 {
+            site.restore(BUMP).await;
+            site.write(&["put who guest"]).await;
+        }
+        let ids = site.wait_roles(&["owner", "successor", "successor"]).await;
+        site.run(
+            &format!("archive take-over archive --timeline={}", ids[2]),
+            0,
+        );
+        assert_eq!(site.wait_line(3).await, ids);
+        let guest = Timeline::new(site.storage(), &ids[1]);
+        match is_record {
+            true => guest.write_standby().unwrap(),
+            false => copy(&site.path("whole"), &folder),
+        }
+        site.wait_logged("an older timeline has appeared").await;
+    }
+}

@@ -13,10 +13,10 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
+    if !has_looked {
+        owner.add_ancestors(own);
+    }
     let line = owner.recent_line(own);
-    // An operator's heir is preferred to the timelines that it finds. `archive take-over` records
-    // those itself, and an owner that has been a guest meanwhile has its earlier record.
-    let may_be_late = has_looked || owner.is_presumed || own.has_owned()?;
     // A forced start reports what its parent would have, and not a drill during the outage.
     let is_forced = !has_looked && owner.is_presumed && own.parent()?.is_some();
     let witness = line.get(usize::from(is_forced)).unwrap_or(own);
@@ -26,6 +26,9 @@ pub(super) fn outlive(
         read => read.and_then(Result::unwrap_or_default),
     };
     let chosen = chosen.as_ref();
+    // An operator's heir is preferred to the timelines that its restore has found. `archive
+    // take-over` records those itself, and an owner that has been a guest has its earlier record.
+    let may_be_late = has_looked || own.has_owned()?;
     let waivers = match Waivers::of_first(&line)? {
         Some(waivers) => waivers,
         None => {
@@ -53,7 +56,7 @@ pub(super) fn outlive(
             // The head that is about to be recorded may have arrived just now.
             late = succession.first_latecomer()?;
         }
-        let may_be_late = may_be_late || has_operator_missed(other, chosen)?;
+        let may_be_late = may_be_late || !has_operator_seen(other, chosen)?;
         let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers(owner))?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -88,8 +91,9 @@ fn has_passed_for_copy(other: &Timeline, own: &Timeline, owner: &Owner) -> Resul
     // An operator's choice outlasts a loss of `owner.json`, after which every owner is presumed.
     let chosen = RestorePoint::of(own).unwrap_or_default();
     match chosen.filter(|it| it.listing.is_some()) {
-        Some(chosen) => has_operator_missed(other, Some(&chosen)),
-        None => Ok(owner.is_presumed),
+        Some(chosen) => Ok(!has_operator_seen(other, Some(&chosen))?),
+        // An operator's decision leaves no listing if the owner has no source.
+        None => Ok(owner.is_presumed || own.source()?.is_some()),
     }
 }
 
@@ -99,6 +103,7 @@ pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
     assert_eq!(owner.heir_timeline(), Some(own.id()));
     let mut next = owner.clone();
     next.inherit();
+    next.add_ancestors(own);
     let line = next.recent_line(own);
     if Waivers::of_first(&line)?.is_some() {
         return Ok(());
@@ -124,11 +129,7 @@ fn waivers_by_records(
         read => read.transpose()?.flatten(),
     };
     if let Some((point, seen)) = restore {
-        // The operator has chosen the restored timeline over every owner since.
-        let place = line.iter().position(|it| it.id() == point.parent.timeline);
-        for former in line[1..].iter().take(place.unwrap_or(1)) {
-            waivers.give_up(&point, former);
-        }
+        waivers.give_up(&point, line);
         seen.into_iter().for_each(|it| waivers.add_seen(it));
     }
     Ok(waivers)
@@ -144,8 +145,11 @@ fn restore_of(own: &Timeline) -> Result<Option<(RestorePoint, Option<SeenRecords
     Ok(Some((point, seen)))
 }
 
-/// Whether `other` has objects that an operator could not see when the point was `chosen`.
-fn has_operator_missed(other: &Timeline, chosen: Option<&RestorePoint>) -> Result<bool, Error> {
-    let seen = chosen.and_then(|it| it.seen_end(other));
-    seen.map_or(Ok(false), |end| Ok(other.listed_end(end)? > end))
+/// Whether the operator who has `chosen` a point could see all of `other`, or has given it up.
+fn has_operator_seen(other: &Timeline, chosen: Option<&RestorePoint>) -> Result<bool, Error> {
+    let Some(chosen) = chosen.filter(|it| it.listing.is_some()) else {
+        return Ok(false);
+    };
+    let seen = chosen.seen_end(other);
+    seen.map_or(Ok(true), |end| Ok(other.listed_end(end)? <= end))
 }

@@ -275,8 +275,6 @@ pub(super) fn announce(
                     is_complete: false,
                     is_presumed: false,
                 })?;
-                let parent = timeline.sibling(&heir.parent.timeline);
-                owner.begin_line(&parent);
             } else if let Some(made_from) = Provenance::of_state(&member.backend.read())
                 && let Some(source) = source::nearest(storage, &made_from)?
             {

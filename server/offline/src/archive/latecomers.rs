@@ -229,7 +229,7 @@ pub fn latecomers_of(
     let links = Vec::from_iter(past.take_while(|it| !owner.has_in_line(it.id())));
     // The heir looks no further back, and the operator gives up the owners after `restored`.
     let watched = owner.line.iter().rev().map(String::as_str);
-    let watched = watched.take(Owner::FORMERS_MAX - links.len().min(1));
+    let watched = watched.take(Owner::FORMERS_MAX.saturating_sub(links.len()).max(1));
     let owners = Vec::from_iter(watched.skip_while(|id| links.is_empty() && *id != restored.id()));
     let open = |id: &str| restored.timeline.sibling(id);
     let ids = links.iter().map(|it| it.id()).chain(owners.iter().copied());
@@ -243,17 +243,8 @@ pub fn latecomers_of(
         is_unattended: true,
         is_first_look: false,
     };
-    let (mut all, mut late) = (Vec::new(), Vec::new());
-    succession.search(&mut all)?;
-    for found in all {
-        let other = open(&found.timeline);
-        // The heir watches a link only as a stranger.
-        if owner.has_in_line(other.id())
-            || is_unknown_predecessor(&other, &restored.timeline, owner, &owner.line)?
-        {
-            late.push(found);
-        }
-    }
+    let mut late = Vec::new();
+    succession.search(&mut late)?;
     late.extend(strangers_to(restored, catalogs, owner, &links, &owners)?);
     Ok(late)
 }

@@ -1,5 +1,5 @@
 //! The time after the disaster. Nobody waits for the copy, and the operator names no timeline
-//! once production's can be seen, and so accepts no loss.
+//! that lacks a visible write of production, and so accepts no loss.
 
 use std::fs;
 
@@ -17,6 +17,9 @@ enum Step {
     Restore,
     /// Without `--take-over`.
     RestoreAsGuest,
+    /// The same once or twice. If that has all that production's timeline shows, the operator names
+    /// the new one.
+    RestoreAndTakeOver,
     ForcedStart,
     Restart,
     /// A volume of an earlier time returns.
@@ -27,7 +30,7 @@ enum Step {
     RestoreByName,
 }
 
-const STEPS: [Step; 14] = {
+const STEPS: [Step; 16] = {
     use Step::*;
     [
         EmptyStart,
@@ -37,6 +40,8 @@ const STEPS: [Step; 14] = {
         Restore,
         Restore,
         RestoreAsGuest,
+        RestoreAndTakeOver,
+        RestoreAndTakeOver,
         ForcedStart,
         Restart,
         OldVolume,
@@ -128,7 +133,7 @@ async fn step(world: &mut World, has_data: bool, record: &mut Option<Record>) ->
     match step {
         Step::EmptyStart => world.lose_volume(),
         Step::Restore => drop(world.replace("archive --take-over")),
-        Step::RestoreAsGuest => drop(world.replace("archive")),
+        Step::RestoreAsGuest | Step::RestoreAndTakeOver => drop(world.replace("archive")),
         Step::RestoreByName => {
             let id = world.pick(&listed);
             world.replace(&format!("archive --take-over --timeline={id}"));
@@ -139,15 +144,34 @@ async fn step(world: &mut World, has_data: bool, record: &mut Option<Record>) ->
         Step::TakeOver => drop(world.take_over(&own.unwrap())),
     }
     world.host().start(&[]);
-    let served = serve(world).await?;
-    if matches!(step, Step::Restore | Step::ForcedStart)
-        && record.as_ref().is_some_and(|it| it.has_arrived(world))
-        && standby::is_child_of_production(world).await
-    {
-        world.tell("  accepts the record");
-        *record = None;
+    let mut served = serve(world).await?;
+    let may_accept = matches!(
+        step,
+        Step::Restore | Step::RestoreAndTakeOver | Step::ForcedStart
+    );
+    if may_accept && standby::is_child_of_production(world).await {
+        if record.take_if(|it| it.has_arrived(world)).is_some() {
+            world.tell("  accepts the record");
+        }
+        if matches!(step, Step::RestoreAndTakeOver) {
+            served = name_descendant(world).await?;
+        }
     }
     Some(served)
+}
+
+/// The operator names the member's timeline, or that of a further restore.
+async fn name_descendant(world: &mut World) -> Option<Served> {
+    let mut own = world.host().timeline().unwrap();
+    if world.random.random() && world.replace(&format!("archive --timeline={own}")) {
+        world.host().start(&[]);
+        serve(world).await?;
+        world.host().wait_look().await;
+        own = world.host().timeline().unwrap();
+    }
+    world.take_over(&own);
+    world.host().start(&[]);
+    serve(world).await
 }
 
 /// A client writes to the member, unless that waits for an operator.
