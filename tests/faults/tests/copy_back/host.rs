@@ -14,7 +14,7 @@ pub(crate) type Keys = BTreeSet<String>;
 const WAITING: Duration = Duration::from_secs(2);
 /// The leader looks at the other timelines after six intervals.
 const LOOK: Duration = Duration::from_millis(600);
-/// The harness's own pause would leave too little of the processors to twenty members.
+/// The harness's own pause would leave too little of the processors to a dozen members.
 const POLL: Duration = Duration::from_millis(100);
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use self::world::World;
 
 /// A seed spends most of its time waiting for the leader's next look.
-const JOBS_COUNT: usize = 20;
+const JOBS_COUNT: usize = 12;
 /// Each history is destroyed and copied back this often.
 const AFTERMATHS_COUNT: usize = 3;
 
