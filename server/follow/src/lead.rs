@@ -127,8 +127,8 @@ async fn run_session(
         match duty {
             Duty::None => pending().await,
             Duty::Follow => {
-                // If this leader makes the cut, it raises the fence itself.
-                local.note_checked_fence();
+                // A promotion opens this cluster without a fence.
+                local.note_checked_fence(false);
                 inbound::run(&session, *needs_snapshot, |following| {
                     *needs_snapshot = false;
                     work.send_replace(Work::Following(following));
@@ -176,6 +176,11 @@ fn duty(local: &Local) -> Duty {
         (Open, SourceKind::Quoin) if has_link => Duty::Release,
         _ => Duty::None,
     }
+}
+
+/// Whether the leader is to keep an old etcd fenced.
+pub(crate) fn guards_etcd(local: &Local) -> bool {
+    duty(local) == Duty::Guard
 }
 
 async fn duty_ends(local: &Local, current: Duty) {

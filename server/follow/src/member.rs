@@ -84,7 +84,7 @@ pub(crate) struct Figures {
     pub(crate) etcd_members: Vec<u64>,
     /// How long a rollback would take, in words.
     pub(crate) rollback_time: Option<String>,
-    /// The leader has raised or seen etcd's fence, or has reported why it could not.
+    /// This leader has seen etcd's fence since its election or the cut, or that etcd is stopped.
     pub(crate) has_checked_fence: bool,
 }
 
@@ -118,7 +118,6 @@ pub(crate) enum Concern {
     SlowLink,
     Renewals,
     OldRelease,
-    Silence,
     Unrecorded,
     Clocks,
 }
@@ -447,9 +446,9 @@ impl Local {
             .send_modify(|figures| figures.current_at = Some(at));
     }
 
-    pub(crate) fn note_checked_fence(&self) {
-        let changes = |it: &mut Figures| !std::mem::replace(&mut it.has_checked_fence, true);
-        self.figures.send_if_modified(changes);
+    pub(crate) fn note_checked_fence(&self, is_checked: bool) {
+        let changes = |known: &mut bool| std::mem::replace(known, is_checked) != is_checked;
+        (self.figures).send_if_modified(|it| changes(&mut it.has_checked_fence));
     }
 
     pub(crate) fn note_source_term(&self, term: u64) {

@@ -278,8 +278,8 @@ impl Mover {
     /// Gives a new leader a moment for its first look at etcd, so that a sound fence shows no
     /// problem.
     async fn await_first_check(&self) {
-        let (mark, mut figures) = (self.local.mark(), self.local.figures.subscribe());
-        let checked = figures.wait_for(|it| !status::is_fence_unchecked(&mark, it));
+        let mut figures = self.local.figures.subscribe();
+        let checked = figures.wait_for(|it| !status::is_fence_unchecked(&self.local, it));
         let _ = timeout(STATUS_TIMEOUT / 2, checked).await;
     }
 

@@ -6,7 +6,7 @@ use quoin_state::moving::{MoveMark, Unrecorded};
 
 use crate::inbound::{old_copy, room};
 use crate::member::{Concern, Figures, Freshness, Local};
-use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
+use crate::{lead, notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
@@ -28,6 +28,8 @@ pub(crate) const LEADERLESS: &str =
     "no leader of this release answers, so the phase may have changed";
 const UNCHECKED: &str =
     "etcd has not answered since the last start or election, so its fence is not confirmed";
+const SILENT: &str =
+    "etcd does not answer, so it may still take writes; stop it, and remove --follow";
 const UNRECORDED: &str = "is not confirmed, so an unattended restore could take writes beside \
     that standby; repair the archive's storage, or wait for its first base";
 
@@ -121,7 +123,12 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         && local.revision() > mark.mirrored_revision
         && Note::ReverseReplication.is_set(local);
     let behind = is_behind.then(|| BEHIND.to_owned());
-    let unchecked = is_fence_unchecked(mark, figures).then(|| UNCHECKED.to_owned());
+    let unchecked = if mark.has_way_back() {
+        UNCHECKED
+    } else {
+        SILENT
+    };
+    let unchecked = is_fence_unchecked(local, figures).then(|| unchecked.to_owned());
     let tie = (local.alarms.is_tied() && mark.phase() != MovePhase::None).then(|| TIE.to_owned());
     let (rival, redial) = (rival::problem(local), local.redial_problem());
     // The leader's text, which other members copy, has the rest already.
@@ -140,9 +147,13 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
     Vec::from_iter(all.map(String::as_str)).join(". Also: ")
 }
 
-/// Anything may have happened to etcd while this cluster was stopped, or had no leader.
-pub(crate) fn is_fence_unchecked(mark: &MoveMark, figures: &Figures) -> bool {
-    mark.has_way_back() && !figures.has_checked_fence && figures.problem.is_empty()
+/// Anything may have happened to etcd while this cluster was stopped, or had no leader. False if
+/// another problem says why the leader cannot look.
+pub(crate) fn is_fence_unchecked(local: &Local, figures: &Figures) -> bool {
+    !figures.has_checked_fence
+        && figures.problem.is_empty()
+        && lead::guards_etcd(local)
+        && local.own_redial_problem().is_none()
 }
 
 /// The next step while the rollback window is open.

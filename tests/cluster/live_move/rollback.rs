@@ -514,16 +514,24 @@ async fn a_leader_with_other_keys_than_most_members_does_not_roll_back() {
 
 #[tokio::test]
 async fn a_leader_that_has_not_yet_seen_the_fence_reports_that() {
-    let (mut etcd, mut quoin) = cut(&[]).await;
-    quoin.kill_all().unwrap();
-    etcd.process(0).unwrap().pause().unwrap();
-    quoin.start_all().unwrap();
-    quoin.wait_ready().await.unwrap();
-    let port = quoin.member(0).unwrap().client_port;
-    let has_problem = http::metric(port, "quoin_move_has_problem").await;
-    assert_eq!(has_problem.unwrap(), 1.0);
-    assert_ne!(moving::status(&quoin, 0).await.unwrap().problem, "");
-    etcd.process(0).unwrap().resume().unwrap();
-    let checked = moving::wait_status(&quoin, "the check", |it| it.problem.is_empty());
-    checked.await.unwrap();
+    for has_window in [true, false] {
+        let (mut etcd, mut quoin) = cut(&[]).await;
+        if !has_window {
+            force(&quoin, Verb::Finish).await;
+        }
+        quoin.kill_all().unwrap();
+        etcd.process(0).unwrap().pause().unwrap();
+        quoin.start_all().unwrap();
+        quoin.wait_ready().await.unwrap();
+        let port = quoin.member(0).unwrap().client_port;
+        let has_problem = http::metric(port, "quoin_move_has_problem").await;
+        assert_eq!(has_problem.unwrap(), 1.0);
+        assert_ne!(moving::status(&quoin, 0).await.unwrap().problem, "");
+        match has_window {
+            true => etcd.process(0).unwrap().resume().unwrap(),
+            false => etcd.kill_all().unwrap(),
+        }
+        let checked = moving::wait_status(&quoin, "the check", |it| it.problem.is_empty());
+        checked.await.unwrap();
+    }
 }

@@ -18,12 +18,10 @@ use super::window::{Guarding, Steering};
 use super::{lookout, outlook, renewals::Renewals, settling::Unanswered, strays};
 use crate::error::{Error, Result, within};
 use crate::member::{Concern, Local, TICK, step};
-use crate::source::{Connection, fence};
+use crate::source::{Connection, Link, fence};
 use crate::{notes::Note, session::Session};
 
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
-/// By then, `redials` has failed twice.
-const SILENCE_REPORT_MAX: Duration = Duration::from_secs(25);
 /// Beyond this, the mark lists no stray revisions, and the status names only their range.
 const PROBLEM_BYTES_MAX: usize = 2000;
 /// Ends the mark's problem from the close of a rollback window until the leader has seen the fence.
@@ -49,7 +47,12 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
             let is_problem = failures_count > 1 || session.mark().has_way_back();
             let error = result.as_ref().err().filter(|_| is_problem);
             session.report(error);
-            session.note_checked_fence();
+            if let Some(link) = session.link.as_ref().filter(|_| error.is_none())
+                && !session.figures.borrow().has_checked_fence
+                && Box::pin(is_stopped(link)).await
+            {
+                session.note_checked_fence(true);
+            }
             let lasting = error.filter(|it| mirror.is_lasting(it));
             *guarding.obstacle.lock() = lasting.map(Error::to_string);
             if !matches!(result, Ok(Progress::Behind)) {
@@ -61,30 +64,15 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
         biased;
         never = renewals.run(session) => never,
         never = rounds => never,
-        never = Box::pin(report_silence(session)) => never,
         never = Box::pin(outlook::run(session)) => never,
         never = Box::pin(lookout::run(guarding, renewals)) => never,
     }
 }
 
-/// A promotion has not fenced an etcd that is cut off, and `redials` takes some rounds to say so.
-async fn report_silence(local: &Local) -> Infallible {
-    let end = Instant::now() + SILENCE_REPORT_MAX;
-    while let Some(link) = local.link.as_ref().filter(|_| local.mark().is_promoted)
-        && !link.unreachable_time().is_zero()
-        && Instant::now() < end
-        && local.own_redial_problem().is_none()
-        && (timeout(TICK / 4, link.redial(false)).await).map_or(true, |(_, errors)| {
-            errors.iter().any(Error::is_inconclusive)
-        })
-    {
-        let text =
-            "etcd does not answer, so it may still take writes; stop it, and remove --follow";
-        local.set_concern(Concern::Silence, Some(text.to_owned()));
-        tokio::time::sleep(TICK).await;
-    }
-    local.set_concern(Concern::Silence, None);
-    std::future::pending().await
+/// Whether every endpoint fails in a way that a running etcd would not.
+async fn is_stopped(link: &Link) -> bool {
+    let (members, errors) = link.redial(false).await;
+    members.is_empty() && !errors.iter().any(Error::is_inconclusive)
 }
 
 pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {
@@ -130,7 +118,7 @@ impl Mirror<'_> {
         if last_shared::has_other_users(session, &etcd).await? {
             report(session, OTHER_USERS, "etcd's users or roles have changed").await?;
         }
-        session.note_checked_fence();
+        session.note_checked_fence(true);
         if !self.guarding.may_write() {
             if !self.is_fenced {
                 return Ok(Progress::Behind);
