@@ -183,7 +183,7 @@ impl Owner {
         decided.write(timeline.storage())
     }
 
-    /// Puts the last ancestors of the new owner `own` into the line, so that it looks for late
+    /// Puts the last ancestors of the owner `own` into the line, so that it looks for late
     /// objects in them. They may never have owned the archive, or the line may have been lost.
     pub fn add_ancestors(&mut self, own: &Timeline) {
         assert_eq!(self.timeline(), Some(own.id()));
@@ -191,8 +191,6 @@ impl Owner {
         for ancestor in own.ancestors().take(Self::FORMERS_MAX) {
             match self.line.iter().position(|it| it == ancestor.id()) {
                 Some(found) => place = found,
-                // The operator has deleted its folder.
-                None if matches!(ancestor.head(), Ok(None)) => return,
                 None => self.line.insert(place, ancestor.id().to_owned()),
             }
         }

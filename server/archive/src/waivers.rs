@@ -1,8 +1,8 @@
 //! `waived.json`: the objects of former owners that do not count against the present one.
 //!
 //! Later writes of a former owner, and its records of a standby, show that the owner may have begun
-//! with a part of the archive. An operator's decision waives those that the operator knew of. Each
-//! owner inherits the list, so it needs no clock, and no record that a later restore replaces.
+//! with a part of the archive. An operator's decision waives those that the operator knew of. Its
+//! descendants inherit the list, so it needs no clock, and no record that a later restore replaces.
 //!
 //! Only a decision waives what is present, and only when it is taken. A list that is missing later
 //! is made from records alone, so its loss can cause a needless contest, but hides nothing.
@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Kind, Parent, RestorePoint, SeenRecords, Timeline, document, standby_records};
+use crate::{
+    Error, Kind, Owner, Parent, RestorePoint, SeenRecords, Timeline, document, standby_records,
+};
 
 pub(crate) const STEM: &str = "waived";
 
@@ -37,22 +39,20 @@ impl Waivers {
         document::read(timeline.storage(), &timeline.document(STEM))
     }
 
-    /// What the first of `line` waives without a decision of its own: the newest list of the
-    /// others, and the timelines that a standby among them has followed.
-    pub fn inherited(line: &[Timeline]) -> Self {
+    /// What `own` waives without a decision of its own: the list of its nearest ancestor that has
+    /// one, and the timelines that a standby has followed since. The decisions of an owner that was
+    /// bypassed do not count, because the operator may have undone a mistake.
+    pub fn inherited(own: &Timeline) -> Self {
+        let ancestors = own.ancestors().take(Owner::FORMERS_MAX);
+        let descent = Vec::from_iter([own.clone()].into_iter().chain(ancestors));
         // A list that cannot be read, as in cold storage, waives nothing.
-        let mut lists = line.iter().enumerate().skip(1);
-        let newest = lists.find_map(|(place, it)| Some((place, Self::of(it).ok()??)));
-        let (place, mut waivers) = newest.unwrap_or((line.len(), Self::default()));
-        for [child, former] in line.array_windows().take(place).rev() {
-            // A further restore of a timeline may want the writes that an earlier one gave up.
-            let restored = child.made_from().ok().flatten();
-            let restored = restored.map(|it| changes(&child.sibling(&it.timeline)));
-            waivers.0.retain(|name| match &restored {
-                Some(restored) => name != restored,
-                None => !name.ends_with(Kind::Segment.folder()),
-            });
-            waivers.add_followed(child, former);
+        let mut lists = descent.iter().enumerate().skip(1);
+        let nearest = lists.find_map(|(place, it)| Some((place, Self::of(it).ok()??)));
+        let (place, mut waivers) = nearest.unwrap_or((descent.len(), Self::default()));
+        for [child, parent] in descent.array_windows().take(place) {
+            // The ancestor may have passed over a rival, which has been restored since.
+            waivers.0.remove(&changes(parent));
+            waivers.add_followed(child, parent);
         }
         waivers
     }
@@ -74,7 +74,7 @@ impl Waivers {
         let [own, _, ..] = line else {
             return Ok(());
         };
-        let mut waivers = Self::inherited(line);
+        let mut waivers = Self::inherited(own);
         // The timeline's records may be in cold storage.
         (waivers.0).extend(Self::of(own).ok().flatten().unwrap_or_default().0);
         if let Ok(Some(point)) = RestorePoint::of(own) {
@@ -177,7 +177,7 @@ mod tests {
             own.write_source(&source).unwrap();
             let until = Some(until);
             own.write_followed(Followed { until, epoch: 3 }).unwrap();
-            let waivers = Waivers::inherited(&[own.clone(), former.clone()]);
+            let waivers = Waivers::inherited(&own);
             assert_eq!(
                 waivers.has_writes_of(&former),
                 expected,
@@ -192,30 +192,29 @@ mod tests {
                     own.id().clone_into(&mut source.parent.timeline);
                 }
                 next.write_source(&source).unwrap();
-                let line = [next, own.clone(), former.clone()];
-                let inherited = Waivers::inherited(&line);
+                let inherited = Waivers::inherited(&next);
                 assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
             }
         }
     }
 
     #[test]
-    fn a_lost_list_does_not_revive_the_waiver_that_its_restore_has_ended() {
+    fn only_the_descendants_of_an_owner_inherit_its_list() {
         let first = Timeline::new(Arc::new(Memory::default()), &Timeline::new_id(1));
-        let line = [4, 3, 2, 1].map(|began| match began {
-            1 => first.clone(),
-            _ => first.sibling(&Timeline::new_id(began)),
-        });
-        Waivers([changes(&first)].into()).write(&line[2..]).unwrap();
-        let is_waived_after = |child: &Timeline, parent: &Timeline| {
+        let child_of = |parent: &Timeline, began| {
+            let child = first.sibling(&Timeline::new_id(began));
             let parent = Parent::up_to(parent.id(), Position::default());
             child.write_parent(&parent).unwrap();
-            Waivers::inherited(&line).has_writes_of(&first)
+            child
         };
-        // Nothing says yet what the second timeline was made from.
-        assert!(!is_waived_after(&line[0], &line[1]));
-        assert!(is_waived_after(&line[1], &line[2]));
-        assert!(!is_waived_after(&line[1], &first));
+        let (production, mistake) = (child_of(&first, 2), child_of(&first, 3));
+        let line = [mistake.clone(), production.clone(), first.clone()];
+        Waivers([changes(&first)].into()).write(&line).unwrap();
+        for (parent, expected) in [(&mistake, true), (&production, false), (&first, false)] {
+            let grandchild = child_of(&child_of(parent, 4), 5);
+            let inherited = Waivers::inherited(&grandchild);
+            assert_eq!(inherited.has_writes_of(&first), expected);
+        }
     }
 
     #[test]

@@ -156,3 +156,27 @@ async fn a_take_over_watches_every_ancestor_although_some_have_never_been_the_ow
         site.wait_logged("an older timeline has appeared").await;
     }
 }
+
+#[tokio::test]
+async fn an_ancestor_is_watched_although_the_record_that_links_it_is_late() {
+    let mut site = production().await;
+    for _ in 0..3 {
+        site.restore(BUMP).await;
+        site.write(&["put who guest"]).await;
+    }
+    let ids = Timeline::all(&site.storage()).unwrap();
+    let [_, guest, second, own] = ids.as_slice() else {
+        panic!("{ids:?}");
+    };
+    let source = site.path(&format!("archive/{}/source.json", second.id()));
+    fs::rename(&source, site.path("source.json")).unwrap();
+    site.run(
+        &format!("archive take-over archive --timeline={}", own.id()),
+        0,
+    );
+    site.wait_line(3).await;
+    fs::rename(site.path("source.json"), &source).unwrap();
+    site.wait_line(4).await;
+    guest.write_standby().unwrap();
+    site.wait_logged("an older timeline has appeared").await;
+}

@@ -13,9 +13,8 @@ pub(super) fn outlive(
     owner: &mut Owner,
     has_looked: bool,
 ) -> Result<Vec<String>, Error> {
-    if !has_looked {
-        owner.add_ancestors(own);
-    }
+    // The record that links an ancestor may be late too.
+    owner.add_ancestors(own);
     let line = owner.recent_line(own);
     // A forced start reports what its parent would have, and not a drill during the outage.
     let is_forced = !has_looked && owner.is_presumed && own.parent()?.is_some();
@@ -122,7 +121,7 @@ fn waivers_by_records(
     owner: &Owner,
     has_looked: bool,
 ) -> Result<Waivers, Error> {
-    let mut waivers = Waivers::inherited(line);
+    let mut waivers = Waivers::inherited(&line[0]);
     let restore = match (!owner.is_presumed).then(|| restore_of(&line[0])) {
         // Both objects may be in cold storage by now.
         Some(read) if has_looked => read.unwrap_or_default(),

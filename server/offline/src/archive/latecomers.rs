@@ -224,6 +224,12 @@ pub fn latecomers_of(
     catalogs: &[Catalog],
     owner: &Owner,
 ) -> Result<Vec<Latecomer>, Error> {
+    let open = |id: &str| restored.timeline.sibling(id);
+    let mut whole = owner.clone();
+    if let Some(id) = owner.timeline() {
+        whole.add_ancestors(&open(id));
+    }
+    let owner = &whole;
     // Timelines that never owned the archive may link the restored one to an owner.
     let past = ancestors(restored, catalogs).into_iter();
     let links = Vec::from_iter(past.take_while(|it| !owner.has_in_line(it.id())));
@@ -231,14 +237,13 @@ pub fn latecomers_of(
     let watched = owner.line.iter().rev().map(String::as_str);
     let watched = watched.take(Owner::FORMERS_MAX.saturating_sub(links.len()).max(1));
     let owners = Vec::from_iter(watched.skip_while(|id| links.is_empty() && *id != restored.id()));
-    let open = |id: &str| restored.timeline.sibling(id);
     let ids = links.iter().map(|it| it.id()).chain(owners.iter().copied());
     let line = Vec::from_iter(ids.map(open));
     let listed = Waivers::of_first(&line)?;
     let succession = Succession {
         line: &line,
         owner,
-        waivers: &listed.unwrap_or_else(|| Waivers::inherited(&line)),
+        waivers: &listed.unwrap_or_else(|| Waivers::inherited(&restored.timeline)),
         chosen: None,
         is_unattended: true,
         is_first_look: false,
