@@ -350,7 +350,7 @@ async fn a_restore_reports_production_that_came_back_after_its_drill_was_restore
     fs::remove_file(site.path("archive/owner.json")).unwrap();
     site.restore(&format!("--timeline={second} {BUMP} --take-over"))
         .await;
-    site.wait_line(2).await;
+    site.wait_line(3).await;
     site.cluster.kill_all().unwrap();
     fs::rename(site.path("whole"), &folder).unwrap();
     let said = site.restore(&format!("{BUMP} --take-over")).await;
