@@ -167,20 +167,15 @@ async fn run_session(
 }
 
 fn duty(local: &Local) -> Duty {
-    use MovePhase::{Cutting, Following, Open, Returning, Seeding};
+    use MovePhase::{Cutting, Following, Open, Seeding};
     let (mark, has_link) = (local.mark(), local.link.is_some());
     match (local.phase(), mark.source.kind()) {
         (Seeding | Following | Cutting, _) => Duty::Follow,
         _ if mark.is_halted => Duty::None,
-        (Open | Returning, SourceKind::Etcd) if has_link || mark.has_way_back() => Duty::Guard,
+        _ if local.guards_etcd() => Duty::Guard,
         (Open, SourceKind::Quoin) if has_link => Duty::Release,
         _ => Duty::None,
     }
-}
-
-/// Whether the leader is to keep an old etcd fenced.
-pub(crate) fn guards_etcd(local: &Local) -> bool {
-    duty(local) == Duty::Guard
 }
 
 async fn duty_ends(local: &Local, current: Duty) {

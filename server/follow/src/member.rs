@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::{ops::Deref, sync::Arc, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
-use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
+use quoin_proto::{
+    quoinapipb::{MovePhase, SourceKind},
+    reason::Reason,
+};
 use quoin_state::cluster::Feature;
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
@@ -218,6 +221,15 @@ impl Local {
     /// Whether the leader knows of nothing that keeps it from following.
     pub(crate) fn is_following_well(&self) -> bool {
         !self.mark().is_halted && self.figures.borrow().problem.is_empty()
+    }
+
+    /// Whether the leader is to keep an old etcd fenced.
+    pub(crate) fn guards_etcd(&self) -> bool {
+        let mark = self.mark();
+        matches!(self.phase(), MovePhase::Open | MovePhase::Returning)
+            && mark.source.kind() == SourceKind::Etcd
+            && !mark.is_halted
+            && (self.link.is_some() || mark.has_way_back())
     }
 
     /// Whether the source has another history. A promotion halts the cluster too.

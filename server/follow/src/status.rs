@@ -6,7 +6,7 @@ use quoin_state::moving::{MoveMark, Unrecorded};
 
 use crate::inbound::{old_copy, room};
 use crate::member::{Concern, Figures, Freshness, Local};
-use crate::{lead, notes::Note, outbound::is_fence_unconfirmed, release, rival};
+use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
 
 const LOST_SOURCE: &str = "correct the problem; if the source is lost for good, and no other \
     cluster takes the writes, run `quoinctl move promote`";
@@ -152,7 +152,7 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
 pub(crate) fn is_fence_unchecked(local: &Local, figures: &Figures) -> bool {
     !figures.has_checked_fence
         && figures.problem.is_empty()
-        && lead::guards_etcd(local)
+        && local.guards_etcd()
         && local.own_redial_problem().is_none()
 }
 
