@@ -269,16 +269,12 @@ impl Owner {
     /// # Errors
     /// The storage failed, or its listing lacks an owner that is there.
     pub fn all_timelines(&self, storage: &Arc<dyn Storage>) -> Result<Vec<Timeline>, Error> {
-        let mut listed = Timeline::all(storage)?;
-        if let Some(id) = self.timeline()
-            && let owner = Timeline::new(Arc::clone(storage), id)
-            && owner.check_listed(&listed).is_err()
-            && owner.head()?.is_some()
-        {
-            // The folder may have arrived since the first listing.
-            listed = Timeline::all(storage)?;
-            owner.check_listed(&listed)?;
-        }
+        let owner = self.timeline();
+        let owner = owner.map(|id| Timeline::new(Arc::clone(storage), id));
+        // Before the listing, because an operator may be copying the folder back.
+        let present = owner.filter(|it| it.exists(&it.head_name()).unwrap_or(true));
+        let listed = Timeline::all(storage)?;
+        present.map_or(Ok(()), |it| it.check_listed(&listed))?;
         Ok(Timeline::all_with(storage, listed, self.named_timelines()))
     }
 

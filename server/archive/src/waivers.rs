@@ -39,12 +39,22 @@ impl Waivers {
         document::read(timeline.storage(), &timeline.document(STEM))
     }
 
-    /// What `own` waives without a decision of its own: the list of its nearest ancestor that has
-    /// one, and the timelines that a standby has followed since. The decisions of an owner that was
-    /// bypassed do not count, because the operator may have undone a mistake.
-    pub fn inherited(own: &Timeline) -> Self {
-        let ancestors = own.ancestors().take(Owner::FORMERS_MAX);
-        let descent = Vec::from_iter([own.clone()].into_iter().chain(ancestors));
+    /// What the first of `line` has inherited, and what the operator has left out who has `chosen`
+    /// the point of its restore.
+    pub fn implied(line: &[Timeline], chosen: Option<&RestorePoint>) -> Self {
+        let ancestors = line[0].ancestors().take(Owner::FORMERS_MAX);
+        let descent = Vec::from_iter([line[0].clone()].into_iter().chain(ancestors));
+        let mut waivers = Self::inherited(&descent);
+        if let Some(point) = chosen {
+            waivers.give_up(point, line, &descent[1..]);
+        }
+        waivers
+    }
+
+    /// What the first of `descent` waives without a decision of its own: the list of its nearest
+    /// ancestor that has one, and the timelines that a standby has followed since. The decisions of
+    /// an owner that was bypassed do not count, because the operator may have undone a mistake.
+    fn inherited(descent: &[Timeline]) -> Self {
         // A list that cannot be read, as in cold storage, waives nothing.
         let mut lists = descent.iter().enumerate().skip(1);
         let nearest = lists.find_map(|(place, it)| Some((place, Self::of(it).ok()??)));
@@ -74,12 +84,9 @@ impl Waivers {
         let [own, _, ..] = line else {
             return Ok(());
         };
-        let mut waivers = Self::inherited(own);
         // The timeline's records may be in cold storage.
+        let mut waivers = Self::implied(line, RestorePoint::of(own).ok().flatten().as_ref());
         (waivers.0).extend(Self::of(own).ok().flatten().unwrap_or_default().0);
-        if let Ok(Some(point)) = RestorePoint::of(own) {
-            waivers.give_up(&point, line);
-        }
         for former in &line[1..] {
             waivers.add_records_of(former)?;
         }
@@ -93,8 +100,7 @@ impl Waivers {
 
     /// Adds the later writes that the operator has left out who chose `point` for the first of
     /// `line`: those after the point, and those of the owners that its ancestors have bypassed.
-    pub fn give_up(&mut self, point: &RestorePoint, line: &[Timeline]) {
-        let ancestors = Vec::from_iter(line[0].ancestors().take(line.len()));
+    fn give_up(&mut self, point: &RestorePoint, line: &[Timeline], ancestors: &[Timeline]) {
         let is_ancestor = |it: &Timeline| ancestors.iter().any(|other| other.id() == it.id());
         // An owner before the last known ancestor may be one whose child has lost its record.
         let last = line.iter().rposition(is_ancestor).unwrap_or(0);
@@ -177,7 +183,7 @@ mod tests {
             own.write_source(&source).unwrap();
             let until = Some(until);
             own.write_followed(Followed { until, epoch: 3 }).unwrap();
-            let waivers = Waivers::inherited(&own);
+            let waivers = Waivers::implied(std::slice::from_ref(&own), None);
             assert_eq!(
                 waivers.has_writes_of(&former),
                 expected,
@@ -192,7 +198,7 @@ mod tests {
                     own.id().clone_into(&mut source.parent.timeline);
                 }
                 next.write_source(&source).unwrap();
-                let inherited = Waivers::inherited(&next);
+                let inherited = Waivers::implied(&[next], None);
                 assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
             }
         }
@@ -212,7 +218,7 @@ mod tests {
         Waivers([changes(&first)].into()).write(&line).unwrap();
         for (parent, expected) in [(&mistake, true), (&production, false), (&first, false)] {
             let grandchild = child_of(&child_of(parent, 4), 5);
-            let inherited = Waivers::inherited(&grandchild);
+            let inherited = Waivers::implied(&[grandchild], None);
             assert_eq!(inherited.has_writes_of(&first), expected);
         }
     }

@@ -19,11 +19,7 @@ pub(super) fn outlive(
     // A forced start reports what its parent would have, and not a drill during the outage.
     let is_forced = !has_looked && owner.is_presumed && own.parent()?.is_some();
     let witness = line.get(usize::from(is_forced)).unwrap_or(own);
-    let chosen = match (!owner.is_presumed).then(|| RestorePoint::of(own)) {
-        // The first look records all that it does not report, so it must know the listing.
-        Some(read) if !has_looked => read?,
-        read => read.and_then(Result::unwrap_or_default),
-    };
+    let chosen = chosen_point(own, owner, has_looked)?;
     let chosen = chosen.as_ref();
     // An operator's heir is preferred to the timelines that its restore has found. `archive
     // take-over` records those itself, and an owner that has been a guest has its earlier record.
@@ -31,7 +27,7 @@ pub(super) fn outlive(
     let waivers = match Waivers::of_first(&line)? {
         Some(waivers) => waivers,
         None => {
-            let mut waivers = waivers_by_records(&line, owner, has_looked)?;
+            let mut waivers = waivers_by_records(&line, chosen, has_looked)?;
             waivers.write(&line).map(|()| waivers)?
         }
     };
@@ -55,7 +51,7 @@ pub(super) fn outlive(
             // The head that is about to be recorded may have arrived just now.
             late = succession.first_latecomer()?;
         }
-        let may_be_late = may_be_late || !has_operator_seen(other, chosen)?;
+        let may_be_late = may_be_late || has_operator_seen(other, chosen)? != Some(true);
         let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers(owner))?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
@@ -89,8 +85,8 @@ fn has_passed_for_copy(other: &Timeline, own: &Timeline, owner: &Owner) -> Resul
     }
     // An operator's choice outlasts a loss of `owner.json`, after which every owner is presumed.
     let chosen = RestorePoint::of(own).unwrap_or_default();
-    match chosen.filter(|it| it.listing.is_some()) {
-        Some(chosen) => Ok(!has_operator_seen(other, Some(&chosen))?),
+    match has_operator_seen(other, chosen.as_ref())? {
+        Some(has_seen) => Ok(!has_seen),
         // An operator's decision leaves no listing if the owner has no source.
         None => Ok(owner.is_presumed || own.source()?.is_some()),
     }
@@ -107,7 +103,8 @@ pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
     if Waivers::of_first(&line)?.is_some() {
         return Ok(());
     }
-    let mut waivers = waivers_by_records(&line, &next, false)?;
+    let chosen = chosen_point(own, &next, false)?;
+    let mut waivers = waivers_by_records(&line, chosen.as_ref(), false)?;
     if own.parent()?.is_some() {
         // A forced start waits for no record, and keeps the standby.
         waivers.add_records_of(&line[1])?;
@@ -115,40 +112,53 @@ pub(super) fn list_early(own: &Timeline, owner: &Owner) -> Result<(), Error> {
     waivers.write(&line)
 }
 
+/// What an operator has chosen for the owner `own`, unless that owner is a presumed one.
+fn chosen_point(
+    own: &Timeline,
+    owner: &Owner,
+    has_looked: bool,
+) -> Result<Option<RestorePoint>, Error> {
+    match owner.is_presumed {
+        true => Ok(None),
+        false => optional_after_first_look(RestorePoint::of(own), has_looked),
+    }
+}
+
 /// What the archive's records show the owner, which is the first of `line`, to have waived.
 fn waivers_by_records(
     line: &[Timeline],
-    owner: &Owner,
+    chosen: Option<&RestorePoint>,
     has_looked: bool,
 ) -> Result<Waivers, Error> {
-    let mut waivers = Waivers::inherited(&line[0]);
-    let restore = match (!owner.is_presumed).then(|| restore_of(&line[0])) {
-        // Both objects may be in cold storage by now.
-        Some(read) if has_looked => read.unwrap_or_default(),
-        read => read.transpose()?.flatten(),
-    };
-    if let Some((point, seen)) = restore {
-        waivers.give_up(&point, line);
-        seen.into_iter().for_each(|it| waivers.add_seen(it));
+    let mut waivers = Waivers::implied(line, chosen);
+    let listing = chosen.and_then(|it| it.listing.as_ref());
+    let seen = listing.map_or(Ok(None), |it| SeenRecords::of(line[0].storage(), it));
+    if let Some(seen) = optional_after_first_look(seen, has_looked)? {
+        waivers.add_seen(seen);
     }
     Ok(waivers)
 }
 
-/// What the operator's restore of `own` has chosen and found.
-fn restore_of(own: &Timeline) -> Result<Option<(RestorePoint, Option<SeenRecords>)>, Error> {
-    let Some(point) = RestorePoint::of(own)? else {
-        return Ok(None);
-    };
-    let listing = point.listing.as_ref();
-    let seen = listing.map_or(Ok(None), |it| SeenRecords::of(own.storage(), it))?;
-    Ok(Some((point, seen)))
+/// The first look records all that it does not report, so it must know what the operator has seen.
+/// Later, such a record may be in cold storage.
+fn optional_after_first_look<T>(
+    read: Result<Option<T>, Error>,
+    has_looked: bool,
+) -> Result<Option<T>, Error> {
+    read.or_else(|error| has_looked.then_some(None).ok_or(error))
 }
 
 /// Whether the operator who has `chosen` a point could see all of `other`, or has given it up.
-fn has_operator_seen(other: &Timeline, chosen: Option<&RestorePoint>) -> Result<bool, Error> {
+/// `None` without an operator's listing.
+fn has_operator_seen(
+    other: &Timeline,
+    chosen: Option<&RestorePoint>,
+) -> Result<Option<bool>, Error> {
     let Some(chosen) = chosen.filter(|it| it.listing.is_some()) else {
-        return Ok(false);
+        return Ok(None);
     };
     let seen = chosen.seen_end(other);
-    seen.map_or(Ok(true), |end| Ok(other.listed_end(end)? <= end))
+    seen.map_or(Ok(Some(true)), |end| {
+        Ok(Some(other.listed_end(end)? <= end))
+    })
 }

@@ -222,14 +222,13 @@ fn has_outlasted(former: &Timeline, other: &Timeline) -> Result<bool, Error> {
 pub fn latecomers_of(
     restored: &Catalog,
     catalogs: &[Catalog],
-    owner: &Owner,
+    mut owner: Owner,
 ) -> Result<Vec<Latecomer>, Error> {
     let open = |id: &str| restored.timeline.sibling(id);
-    let mut whole = owner.clone();
-    if let Some(id) = owner.timeline() {
-        whole.add_ancestors(&open(id));
+    if let Some(present) = owner.timeline().map(open) {
+        owner.add_ancestors(&present);
     }
-    let owner = &whole;
+    let owner = &owner;
     // Timelines that never owned the archive may link the restored one to an owner.
     let past = ancestors(restored, catalogs).into_iter();
     let links = Vec::from_iter(past.take_while(|it| !owner.has_in_line(it.id())));
@@ -243,7 +242,7 @@ pub fn latecomers_of(
     let succession = Succession {
         line: &line,
         owner,
-        waivers: &listed.unwrap_or_else(|| Waivers::inherited(&restored.timeline)),
+        waivers: &listed.unwrap_or_else(|| Waivers::implied(&line, None)),
         chosen: None,
         is_unattended: true,
         is_first_look: false,

@@ -60,7 +60,7 @@ impl Claim<'_> {
         is_named: bool,
     ) -> Result<Option<Listing>, Error> {
         let (heir, time, storage) = (&self.heir, self.seen.time, &**archive);
-        let (parent, owner) = (&heir.parent, Owner::read(storage)?.unwrap_or_default());
+        let (parent, recorded) = (&heir.parent, Owner::read(storage)?);
         let restored = self.catalogs.iter().find(|it| it.id() == parent.timeline);
         let end = restored.map_or(parent.revision, |it| it.end().revision);
         if parent.revision < end {
@@ -71,9 +71,8 @@ impl Claim<'_> {
             ));
         }
         let found = match restored.filter(|_| !self.is_repeated) {
-            Some(it) => {
-                owner_of(archive).and_then(|owner| latecomers_of(it, self.catalogs, &owner))
-            }
+            Some(it) => (recorded.clone().map_or_else(|| owner_of(archive), Ok))
+                .and_then(|owner| latecomers_of(it, self.catalogs, owner)),
             None => Ok(Vec::new()),
         };
         // An operator who names the timeline needs neither `owner.json` nor the others.
@@ -81,7 +80,7 @@ impl Claim<'_> {
         // The warning about late objects advises a second round of restores, with `--timeline`.
         if (found.is_empty() || !is_named)
             && let Some(record) = RestorePoint::read(storage, parent)?
-            && self.is_of_this_cluster(&record, &owner, storage)?
+            && self.is_of_this_cluster(&record, &recorded.unwrap_or_default(), storage)?
         {
             return Ok(None);
         }
