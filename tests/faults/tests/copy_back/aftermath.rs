@@ -71,9 +71,9 @@ pub(crate) async fn live(world: &mut World) -> bool {
     for _ in 0..world.random.random_range(1..=STEPS_DURING_COPY_MAX) {
         copier.copy_some(world);
         served = step(world, served.is_some(), &mut record).await;
-        was_misled |= served
-            .as_ref()
-            .is_some_and(|it| it.is_sound && (!it.is_right || record.is_some()));
+        if let Some(served) = served.as_ref().filter(|it| it.is_sound && !was_misled) {
+            was_misled = must_report(world, served, record.as_ref()).await;
+        }
         if world.random.random() {
             world.tell("  stops");
             world.host().kill();
@@ -88,7 +88,7 @@ pub(crate) async fn live(world: &mut World) -> bool {
             false => step(world, served.is_some(), &mut record).await,
         };
         if let Some(served) = &served
-            && (!served.is_right || record.is_some() && !standby::is_production(world).await)
+            && must_report(world, served, record.as_ref()).await
         {
             assert!(world.host().settles_at(false).await, "false health");
         }
@@ -97,6 +97,11 @@ pub(crate) async fn live(world: &mut World) -> bool {
         repair(world, &lost).await;
     }
     was_misled
+}
+
+/// Whether the member lacks writes, or may lack those of production's standby.
+async fn must_report(world: &mut World, served: &Served, record: Option<&Record>) -> bool {
+    !served.is_right || record.is_some() && !standby::is_production(world).await
 }
 
 /// Deletes some records at the top, and in the timelines that have begun since the disaster.
