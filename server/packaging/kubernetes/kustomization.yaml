@@ -3,4 +3,4 @@ resources:
   - backup.yaml
 # Set newName to where you pushed the image.
 images:
-  - {name: quoin, newName: quoin, newTag: 0.12.32}
+  - {name: quoin, newName: quoin, newTag: 0.12.33}

@@ -7,7 +7,7 @@ use quoin_tests::moving;
 use super::promotion::{pair_with_archive, restore_despite};
 use super::split_brain::{copy_stopped_volume, copy_volume, return_on_copy};
 use super::split_brain::{standby_of, switched, twin_of};
-use super::support::{assert_same, ctl, eventually, follow, force, problem, restart};
+use super::support::{assert_same, ctl, eventually, follow, force, pair, problem, restart};
 use crate::managed::{lose_disk, wait_archived};
 use crate::support::{get, put};
 
@@ -190,4 +190,21 @@ async fn a_volume_that_is_copied_right_after_a_promotion_has_the_same_promotion(
     return_on_copy(&mut second);
     problem(&first, RIVAL).await;
     put(&first, 0, "k", "still open").await;
+}
+
+#[tokio::test]
+async fn a_volume_from_before_the_cutover_does_not_pass_for_current() {
+    let (_etcd, mut quoin) = pair(moving::as_etcd(Options::new(1)), 1).await;
+    copy_volume(&mut quoin).await;
+    ctl(&quoin, "move status --wait").unwrap();
+    force(&quoin, Verb::Cut).await;
+    put(&quoin, 0, "k", "after the cutover").await;
+    return_on_copy(&mut quoin);
+    // The first poll of etcd never ends, so its result cannot be the one that is reported.
+    quoin.kill_all().unwrap();
+    let hung = [("QUOIN_FAILPOINTS", "move-before-leases=pause".to_owned())];
+    quoin.start_member_with(0, &hung).unwrap();
+    let probed = moving::wait_status(&quoin, "a probe", |it| it.lag_millis.is_some());
+    let problem = probed.await.unwrap().problem;
+    assert!(problem.contains("these members have missed"), "{problem:?}");
 }

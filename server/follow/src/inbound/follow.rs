@@ -89,16 +89,21 @@ pub(crate) async fn run(
     let leases = Arc::new(LeaseOrder::new());
     let polls = source
         .is_etcd()
-        .then(|| Polls::new(session.clone(), Arc::clone(&source), Arc::clone(&leases)).into());
+        .then(|| Polls::new(session.clone(), Arc::clone(&source), Arc::clone(&leases)));
+    // Before the first probe, because volumes from before a cutover have etcd's last revision.
+    let checked = match &polls {
+        Some(polls) => Box::pin(polls.check_alarms()).await,
+        None => Ok(()),
+    };
+    session.report(checked.err().as_ref());
     let following = Arc::new(Following {
         session: session.clone(),
         source,
-        polls,
+        polls: polls.map(Mutex::new),
         leases,
         users_turn: ().into(),
         index: watch::Sender::new(0),
     });
-    session.report(None);
     on_stream(Arc::clone(&following));
     let checks = async {
         let has_seeded = session.mark().epoch != mark.epoch;
