@@ -106,6 +106,7 @@ pub(crate) enum Concern {
     Split,
     Rival,
     Overtaken,
+    FencedSource,
     FullVolume,
     Users,
     Alarm,

@@ -320,12 +320,14 @@ impl Mover {
                 (None, Some(request)) => {
                     let verb = Verb {
                         local: Arc::clone(&self.local),
+                        term,
                         work: work.subscribe(),
                         request,
                         replicates_back: question.replicates_back,
                         response: MoveResponse::default(),
+                        interruption: Arc::default(),
                     };
-                    jobs.start(term, question.job, verb).ok_or(Error::Busy)?
+                    jobs.start(question.job, verb).ok_or(Error::Busy)?
                 }
                 (None, None) => return Err(Error::Superseded),
             };

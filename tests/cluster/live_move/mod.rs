@@ -1,5 +1,6 @@
 //! A live move and a standby. A Quoin stands in for etcd here; `interop` has the real ones.
 
+mod aborts;
 mod etcd;
 mod fail_closed;
 mod late_writes;

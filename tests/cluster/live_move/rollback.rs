@@ -535,3 +535,16 @@ async fn a_leader_that_has_not_yet_seen_the_fence_reports_that() {
         checked.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn an_etcd_that_refuses_the_handshake_does_not_count_as_stopped() {
+    let (etcd, mut quoin) = cut(&[]).await;
+    force(&quoin, Verb::Finish).await;
+    let follow = format!("--follow={}", etcd.url(0).replace("http:", "https:"));
+    restart(&mut quoin, &[&follow]).await;
+    let reported = moving::wait_status(&quoin, "the refusal", |it| {
+        assert_ne!(it.problem, "");
+        it.problem.contains("cannot make a new connection")
+    });
+    reported.await.unwrap();
+}

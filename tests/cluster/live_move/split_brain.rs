@@ -454,6 +454,13 @@ async fn a_migrated_primary_watches_the_standby_in_etcds_place() {
     b.kill_all().unwrap();
     restart(&mut a, &[&follow(&b)]).await;
     problem(&a, "cannot make a new connection").await;
+    // A standby that answers from the start is no etcd whose fence could be missing.
+    b.start_all().unwrap();
+    wait_serving(&b).await;
+    restart(&mut a, &[&follow(&b)]).await;
+    let is_well = moving::wait_status(&a, "the standby", |it| it.problem.is_empty());
+    is_well.await.unwrap();
+    b.kill_all().unwrap();
     b.set_flags(0, &["--follow="]).unwrap();
     b.start_all().unwrap();
     wait_serving(&b).await;

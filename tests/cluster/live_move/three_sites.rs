@@ -196,3 +196,19 @@ async fn a_forced_copy_of_a_promoted_cluster_reports_the_split() {
     problem(&copy, UNDEPOSED).await;
     problem(&first, RIVAL).await;
 }
+
+#[tokio::test]
+async fn a_second_standby_is_not_current_while_its_source_stays_fenced() {
+    let primary = Cluster::start(Options::new(1)).await.unwrap();
+    let options = Options::new(1).variable("QUOIN_FAILPOINTS", "move-before-open=pause");
+    let first = moving::start_follower(options, &primary.urls()).await;
+    let (first, second) = (first.unwrap(), standby_of(&primary).await);
+    ctl(&first, "move status --wait").unwrap();
+    ctl(&second, "move status --wait").unwrap();
+    tokio::select! {
+        () = force(&first, Verb::Cut) => panic!("the cut has passed its failpoint"),
+        _ = problem(&second, "fenced for a switchover") => {}
+    }
+    let status = moving::status(&second, 0).await.unwrap();
+    assert!(status.lag_millis > Some(3000), "{status:?}");
+}

@@ -34,6 +34,9 @@ const ANNOUNCEMENT_PAUSE: Duration = Duration::from_secs(300);
 /// Probes that wait for their revision.
 const PROBES_MAX: usize = 600;
 
+const FENCED_SOURCE: &str = "the source is fenced for a switchover to another standby, which may \
+    have later writes; see `quoinctl move status` there";
+
 /// A session whose stream runs.
 #[derive(Debug)]
 pub(crate) struct Following {
@@ -379,7 +382,19 @@ impl Following {
         };
         session.report(problem.filter(|_| follows).as_ref());
         session.set_concern(Concern::OpenPort, session.open_port());
-        let lag = if follows { status.lag_millis } else { Some(0) };
+        let lag = match status.phase() {
+            MovePhase::None | MovePhase::Open | MovePhase::Returning => Some(0),
+            MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => status.lag_millis,
+            // Another standby may take the writes, and the source does not get them.
+            MovePhase::Fenced | MovePhase::Deposed => None,
+        };
+        let current_at = session.figures.borrow().current_at;
+        let stays_fenced = status.phase() == MovePhase::Fenced
+            && session.mark().unsettled() == MovePhase::None
+            && session.phase() == MovePhase::Following
+            && current_at.is_none_or(|at| at.elapsed() > SILENCE_MAX);
+        let concern = stays_fenced.then(|| FENCED_SOURCE.to_owned());
+        session.set_concern(Concern::FencedSource, concern);
         Ok((
             status.revision,
             lag.and_then(|lag| now.checked_sub(Duration::from_millis(lag))),

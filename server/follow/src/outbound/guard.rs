@@ -69,10 +69,11 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
     }
 }
 
-/// Whether every endpoint fails in a way that a running etcd would not.
+/// Whether every endpoint leads to a standby, or fails in a way that a running etcd would not.
 async fn is_stopped(link: &Link) -> bool {
     let (members, errors) = link.redial(false).await;
-    members.is_empty() && !errors.iter().any(Error::is_inconclusive)
+    let may_run = |error: &Error| error.is_inconclusive() || error.is_refusal();
+    !members.iter().any(Connection::is_etcd) && !errors.iter().any(may_run)
 }
 
 pub(super) async fn close(session: &Session, reason: &str) -> Result<()> {

@@ -131,13 +131,17 @@ impl Verb {
         })
         .await;
         let (began, _ends) = (Instant::now(), session.ended.drop_guard_ref());
+        self.decide();
         session.commit(MoveStep::Hold(())).await?;
         guarding.wake.notify_one();
         let decided = session
             .moving
             .wait_for(|mark| mark.phase() != MovePhase::Returning);
-        let _ = timeout(self.pause_max(), decided).await;
-        let problem = session.figures.borrow().problem.clone();
+        let problem = tokio::select! {
+            biased;
+            _ = timeout(self.pause_max(), decided) => session.figures.borrow().problem.clone(),
+            name = self.interruption.by.wait() => Error::EndedBy(name).to_string(),
+        };
         self.conclude(session).await?;
         if !session.mark().follows() {
             let problem = if problem.is_empty() {

@@ -361,6 +361,7 @@ impl Verb {
             failpoint!("move-before-open");
         })
         .await;
+        self.decide();
         session.commit(MoveStep::Open(opening)).await
     }
 }

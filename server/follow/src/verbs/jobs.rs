@@ -5,15 +5,18 @@ use std::{collections::VecDeque, sync::Arc};
 use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
 use quoin_proto::quoinapipb::{MovePhase, MoveResponse, finding::Kind, move_request};
-use quoin_state::replica::Phases;
-use tokio::sync::{SetOnce, watch};
+use quoin_state::{proposal::ProposalError, replica::Phases};
+use tokio::sync::watch;
 
-use super::verb::Verb;
+use super::verb::{Interruption, Verb};
 use crate::error::{Error, Result};
 use crate::{inbound::old_copy, member::Local};
 
 /// Jobs whose outcomes wait for their callers.
 const JOBS_MAX: usize = 16;
+
+const IN_DOUBT: &str = "the step may still take effect; `quoinctl move status` shows that once \
+    this cluster commits again";
 
 pub(crate) type Outcome = watch::Receiver<Option<MoveResponse>>;
 
@@ -27,8 +30,7 @@ struct Job {
     verb: move_request::Verb,
     /// It changes nothing and is short, so it runs beside any other.
     is_preview: bool,
-    /// The later verb that has ended this one.
-    ended_by: Arc<SetOnce<&'static str>>,
+    interruption: Arc<Interruption>,
     outcome: Outcome,
 }
 
@@ -48,7 +50,7 @@ impl Jobs {
     }
 
     /// `None` while another verb runs, unless this one may end it.
-    pub(crate) fn start(&self, term: u64, id: u64, mut verb: Verb) -> Option<Outcome> {
+    pub(crate) fn start(&self, id: u64, mut verb: Verb) -> Option<Outcome> {
         let (local, request) = (&Arc::clone(&verb.local), verb.request);
         let mut jobs = self.0.lock();
         // Without `force`, a promotion stops at the writes that it would lose.
@@ -62,12 +64,13 @@ impl Jobs {
             Some(job) => Some((job.clone(), name_as_interrupter(local, request.verb())?)),
             None => None,
         };
-        let ((done, outcome), ended_by) = (watch::channel(None), Arc::new(SetOnce::new()));
+        let ((done, outcome), interruption) =
+            (watch::channel(None), Arc::clone(&verb.interruption));
         jobs.push_front(Job {
             id,
             verb: request.verb(),
             is_preview,
-            ended_by: Arc::clone(&ended_by),
+            interruption: Arc::clone(&interruption),
             outcome: outcome.clone(),
         });
         if jobs.len() > JOBS_MAX
@@ -77,19 +80,26 @@ impl Jobs {
         }
         local.tasks.spawn_until_stopped("move verb", async move {
             if let Some((mut running, name)) = running {
-                let _ = running.ended_by.set(name);
-                let _ = running.outcome.wait_for(Option::is_some).await;
-                verb.note(Kind::Ok, "ended the command that was running");
+                let _ = running.interruption.by.set(name);
+                let ended = running.outcome.wait_for(Option::is_some).await;
+                let is_done = ended.is_ok_and(|it| it.as_ref().is_some_and(|it| it.is_done));
+                match is_done {
+                    true => verb.note(Kind::Warning, "the command that was running has completed"),
+                    false => verb.note(Kind::Ok, "ended the command that was running"),
+                }
             }
-            let terms = verb.local.terms(Phases::All);
+            let (terms, term) = (verb.local.terms(Phases::All), verb.term);
             let result = tokio::select! {
                 biased;
                 result = Box::pin(verb.run()) => result,
                 () = terms.deposed_from(term) => Err(Error::Superseded),
-                name = ended_by.wait() => Err(Error::EndedBy(name)),
+                error = interruption.drops() => Err(error),
             };
             if let Err(error) = result {
                 verb.note(Kind::Failure, error_chain(&error));
+                if matches!(error, Error::Proposal(ProposalError::TimedOut { .. })) {
+                    verb.note(Kind::Warning, IN_DOUBT);
+                }
             }
             verb.response.is_done = verb.may_go_on();
             let findings: Vec<_> = verb.response.findings.iter().map(|it| &it.text).collect();
@@ -126,7 +136,11 @@ impl Verb {
         use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
         use move_request::Verb::{Abort, Back, Cut, Finish, Promote, Rehearse};
         self.local.gate.pass().await?;
-        let (verb, mark) = (self.request.verb(), self.local.mark());
+        let verb = self.request.verb();
+        if verb == Abort && matches!(self.local.phase(), Seeding | Following) {
+            self.drain().await?;
+        }
+        let mark = self.local.mark();
         let refusal = match (verb, self.local.phase()) {
             (_, MovePhase::None) => "this cluster follows no other",
             (Rehearse | Cut, Following) if mark.is_halted => "this cluster has stopped following",
@@ -148,10 +162,13 @@ impl Verb {
                 if self.local.mark().follows() {
                     return self.await_settled().await;
                 }
-                self.note(
-                    Kind::Warning,
-                    "the cutover had been made, and this cluster takes the writes",
-                );
+                let event = if mark.is_promoted {
+                    "promotion"
+                } else {
+                    "cutover"
+                };
+                let text = format!("the {event} had been made, and this cluster takes the writes");
+                self.note(Kind::Warning, text);
                 return Ok(());
             }
             (Abort, Open) => "this cluster takes the writes, and there is no cut to abort",

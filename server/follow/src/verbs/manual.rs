@@ -67,6 +67,7 @@ impl Verb {
                 failpoint!("move-before-promote");
             })
             .await;
+            self.decide();
             let differs = local.has_diverged() || Note::Difference.is_set(&local);
             if let Some(kept) = old_copy::whole_revision(&local)
                 && local.mark().is_of_etcd()
@@ -83,7 +84,7 @@ impl Verb {
             if local.link.is_some() && !local.mark().is_of_etcd() {
                 writer::name_promotion(&local).await?;
             }
-            local.commit(MoveStep::Promote(bump)).await?;
+            self.commit(MoveStep::Promote(bump)).await?;
             if differs && local.mark().is_of_etcd() {
                 // The guard compares only the last revision that the two seem to share.
                 Note::Difference
@@ -325,7 +326,7 @@ impl Verb {
         );
         self.note_survivor(Kind::Obstacle, "restart those that watch");
         if self.may_go_on() {
-            self.local.commit(MoveStep::Reopen(())).await?;
+            self.commit(MoveStep::Reopen(())).await?;
             self.note(Kind::Ok, "this cluster takes writes again");
         }
         Ok(())
@@ -346,6 +347,7 @@ impl Verb {
             );
             return Ok(());
         }
+        self.decide();
         release::note_settled(&self.local).await?;
         self.local.report(None);
         self.note(
@@ -359,7 +361,7 @@ impl Verb {
         // A report of stray revisions or of another history stays until --follow is removed.
         let mark = self.local.mark();
         if mark.stray_revision == 0 && (!mark.is_halted || mark.has_way_back()) {
-            self.local.commit(closing(&self.local, "")).await?;
+            self.commit(closing(&self.local, "")).await?;
         }
         let (closed, mut figures) = (Instant::now(), self.local.figures.subscribe());
         let confirmed = timeout(

@@ -1,9 +1,12 @@
 //! A verb under way: its request, its findings so far, and the leader's session.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use quoin_proto::quoinapipb::{Finding, MoveRequest, MoveResponse, finding::Kind};
-use tokio::sync::watch;
+use quoin_state::moving::{MoveCommand, MoveStep};
+use quoin_state::proposal::ProposalError;
+use tokio::sync::{SetOnce, watch};
 
 use crate::error::{Error, Result, within};
 use crate::{inbound::Following, member::Local, outbound::Guarding, session::Session};
@@ -26,11 +29,33 @@ pub(crate) enum Work {
 
 pub(crate) struct Verb {
     pub(crate) local: Arc<Local>,
+    /// The Raft term in which this member leads.
+    pub(crate) term: u64,
     pub(crate) work: watch::Receiver<Work>,
     pub(crate) request: MoveRequest,
     /// The operator wants reverse replication after the cut, and so an etcd without a fence.
     pub(crate) replicates_back: bool,
     pub(crate) response: MoveResponse,
+    pub(crate) interruption: Arc<Interruption>,
+}
+
+/// The way in which a later verb ends this one.
+#[derive(Debug, Default)]
+pub(crate) struct Interruption {
+    /// The name of that verb.
+    pub(super) by: SetOnce<&'static str>,
+    is_decided: AtomicBool,
+}
+
+impl Interruption {
+    /// Resolves when the verb is to be dropped, which is never after [`Verb::decide`].
+    pub(super) async fn drops(&self) -> Error {
+        let name = self.by.wait().await;
+        match self.is_decided.load(Ordering::Relaxed) {
+            true => pending().await,
+            false => Error::EndedBy(name),
+        }
+    }
 }
 
 impl Work {
@@ -61,6 +86,36 @@ impl Verb {
             it.kind() == Kind::Failure || it.kind() == Kind::Obstacle && !self.request.force
         };
         !self.response.findings.iter().any(stops)
+    }
+
+    /// From here on, a later verb waits for this one. The next step can take effect although its
+    /// caller is dropped, and the operator must learn whether it has.
+    pub(super) fn decide(&self) {
+        self.interruption.is_decided.store(true, Ordering::Relaxed);
+    }
+
+    /// Commits a step that depends on no session. Under a later leader, it is void.
+    pub(super) async fn commit(&self, step: MoveStep) -> Result<()> {
+        self.decide();
+        self.commit_in(self.term, step).await
+    }
+
+    /// Waits until the log has applied or lost the steps of earlier verbs, which may have timed out.
+    pub(super) async fn drain(&self) -> Result<()> {
+        // No entry has the term 0, so the step only takes its place behind those.
+        match self.commit_in(0, MoveStep::Attach(())).await {
+            Err(Error::Proposal(ProposalError::Apply(_))) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn commit_in(&self, term: u64, step: MoveStep) -> Result<()> {
+        let command = MoveCommand {
+            term: Some(term),
+            session: None,
+            step: Some(step),
+        };
+        Ok(self.local.submit(command).await?)
     }
 
     pub(super) fn pause_max(&self) -> Duration {
