@@ -31,7 +31,7 @@ pub use head::Head;
 pub use object::{Kind, Object, Rank, chain};
 pub use owner::{Heir, Owner, Parent};
 pub use read_back::{Cause, ReadBack, Unusable};
-pub use relations::{Followed, Outlived, Source, last_of_site, site_document};
+pub use relations::{Followed, Growth, Outlived, Source, last_of_site, site_document};
 pub use restore_point::{Listing, RestorePoint};
 pub use standby_records::SeenRecords;
 pub use storage::Storage;

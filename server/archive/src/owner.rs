@@ -173,7 +173,7 @@ impl Owner {
             let (parent, listing) = (source.parent, Some(Listing { time, ends }));
             RestorePoint { parent, listing }.write(timeline.storage())?;
         }
-        Waivers::accept_all(&self.recent_line(timeline))?;
+        Waivers::accept_all(timeline, &self)?;
         let decided = Self {
             line: self.line,
             undone_line: self.undone_line,
@@ -201,6 +201,17 @@ impl Owner {
         assert_eq!(self.timeline(), Some(own.id()));
         let ids = self.line.iter().rev().take(1 + Self::FORMERS_MAX);
         ids.map(|id| own.sibling(id)).collect()
+    }
+
+    /// The timelines beside `own` that the line lacks: copies, and owners that an operator has
+    /// undone or that a lost record has named.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn others_outside_line(&self, own: &Timeline) -> Result<Vec<Timeline>, Error> {
+        let mut others = own.others(self.undone_line.iter())?;
+        others.retain(|it| !self.has_in_line(it.id()));
+        Ok(others)
     }
 
     /// Makes the heir the owner, if it has begun its timeline.

@@ -9,11 +9,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::epoch_text;
 use crate::timeline::is_id;
-use crate::{Error, Parent, Storage, Timeline, document};
+use crate::{Error, Owner, Parent, Storage, Timeline, document};
 
 /// The ends of other timelines, as an owner has seen them. The owner was alive after those were
 /// written, so they do not continue it. This orders two clusters without a clock.
 pub type Outlived = BTreeMap<String, Position>;
+
+/// What has become of another timeline since the owner's last look.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// It ends where it did.
+    None,
+    /// The owner has never seen an object of it.
+    Appeared,
+    /// It has further objects.
+    Extended,
+}
 
 /// The parent of a timeline whose cluster was restored, recovered or promoted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -312,6 +323,23 @@ impl Timeline {
         Ok(self.began() < later.began() && self.last_time()? < later.began())
     }
 
+    /// Whether a wrong clock hides which of this timeline and `other` is the older: this one has
+    /// stamps beyond `latest`, or `other` began before the archive's last stamp.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn is_misdated(&self, other: &Self, latest: i64) -> Result<bool, Error> {
+        if self
+            .ancestors()
+            .take(Owner::FORMERS_MAX)
+            .any(|it| it.id() == other.id())
+        {
+            return Ok(false);
+        }
+        let was_behind = other.exists(&other.document("overtaken"))?;
+        Ok(was_behind || self.last_time()? > latest)
+    }
+
     fn last_time(&self) -> Result<i64, Error> {
         let segments = self.segments(Position::default(), Position::MAX)?;
         let times = self.bases()?.into_iter().chain(segments).map(|it| it.time);
@@ -319,13 +347,13 @@ impl Timeline {
     }
 
     /// Like [`Self::outlive_others`], but leaves out a timeline that `is_spared`. That is asked of
-    /// each, with whether it has moved.
+    /// each.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn outlive_except(
         &self,
-        is_spared: impl FnMut(&Self, bool) -> Result<bool, Error>,
+        is_spared: impl FnMut(&Self, Growth) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
         self.outlive(false, is_spared)
     }
@@ -334,7 +362,7 @@ impl Timeline {
     fn outlive(
         &self,
         lists_all: bool,
-        mut is_spared: impl FnMut(&Self, bool) -> Result<bool, Error>,
+        mut is_spared: impl FnMut(&Self, Growth) -> Result<bool, Error>,
     ) -> Result<Vec<String>, Error> {
         let recorded = self.recorded_outlived()?;
         let is_recorded = recorded.is_some();
@@ -351,7 +379,12 @@ impl Timeline {
                 _ => other.listed_end(known.unwrap_or_default())?,
             };
             let has_moved = known < Some(end);
-            if !is_spared(&other, has_moved)? && has_moved {
+            let growth = match has_moved {
+                false => Growth::None,
+                true if known <= Some(Position::default()) => Growth::Appeared,
+                true => Growth::Extended,
+            };
+            if !is_spared(&other, growth)? && has_moved {
                 outlived.insert(other.id().to_owned(), end);
                 moved.push(other.id().to_owned());
             }

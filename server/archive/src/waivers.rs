@@ -18,6 +18,9 @@ use crate::{
 
 pub(crate) const STEM: &str = "waived";
 
+/// Beyond this, the names of the oldest timelines count again.
+const NAMES_MAX: usize = 1000;
+
 /// The content of `waived.json`: names of objects and folders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waivers(BTreeSet<String>);
@@ -31,7 +34,8 @@ impl Waivers {
     pub fn of_first(line: &[Timeline]) -> Result<Option<Self>, Error> {
         match line {
             [own, _, ..] => Self::of(own),
-            _ => Ok(Some(Self::default())),
+            [own] => Ok(Some(Self::of(own)?.unwrap_or_default())),
+            [] => Ok(Some(Self::default())),
         }
     }
 
@@ -67,28 +71,37 @@ impl Waivers {
         waivers
     }
 
-    /// Makes this the list of the first of `line`, and leaves out what is not in the others.
+    /// Makes this the list of the first of `line`. It keeps the writes only of the others in `line`,
+    /// but the records of any timeline, because an owner that is in no line has to be watched too.
     ///
     /// # Errors
     /// The storage failed.
     pub fn write(&mut self, line: &[Timeline]) -> Result<(), Error> {
-        let [own, _, ..] = line else {
-            return Ok(());
-        };
-        (self.0).retain(|name| line[1..].iter().any(|it| name.starts_with(it.id())));
-        document::write(own.storage(), &own.document(STEM), self)
+        let (own, formers) = (&line[0], &line[1..]);
+        let is_watched = |name: &String| formers.iter().any(|it| *name == changes(it));
+        (self.0).retain(|name| !name.ends_with(Kind::Segment.folder()) || is_watched(name));
+        while self.0.len() > NAMES_MAX {
+            self.0.pop_first();
+        }
+        match formers.is_empty() && self.0.is_empty() {
+            true => Ok(()),
+            false => document::write(own.storage(), &own.document(STEM), self),
+        }
     }
 
-    /// Writes the list of the first of `line`, which an operator has just named as the owner.
-    pub(crate) fn accept_all(line: &[Timeline]) -> Result<(), Error> {
-        let [own, _, ..] = line else {
-            return Ok(());
-        };
+    /// Writes the list of `own`, which an operator has just named as the `owner`.
+    pub(crate) fn accept_all(own: &Timeline, owner: &Owner) -> Result<(), Error> {
+        let line = &owner.recent_line(own);
         // The timeline's records may be in cold storage.
         let mut waivers = Self::implied(line, RestorePoint::of(own).ok().flatten().as_ref());
         (waivers.0).extend(Self::of(own).ok().flatten().unwrap_or_default().0);
         for former in &line[1..] {
             waivers.add_records_of(former)?;
+        }
+        // The record of a timeline's ownership may be the last to arrive.
+        for other in owner.others_outside_line(own)? {
+            // A stray's folder that cannot be read must not stop the decision, and waives nothing.
+            let _ = waivers.add_records_of(&other);
         }
         waivers.write(line)
     }

@@ -357,3 +357,32 @@ async fn a_restore_reports_production_that_came_back_after_its_drill_was_restore
     assert!(said.contains(&format!("{first} has writes")), "{said}");
     site.wait_logged("an older timeline has appeared").await;
 }
+
+#[tokio::test]
+async fn a_wrong_clock_does_not_make_a_late_timeline_pass_for_a_drill() {
+    for (late_minutes, owners_minutes) in [(24 * 60, 0), (0, -10)] {
+        let mut site = Site::start(Options::new(1).interposed().flags([MANAGED])).await;
+        site.write(&["put who production"]).await;
+        site.wait_line(1).await;
+        site.cluster.kill_all().unwrap();
+        shift_clock(&site, late_minutes);
+        site.restore(BUMP).await;
+        site.write(&["put who late"]).await;
+        site.cluster.kill_all().unwrap();
+        let late = Timeline::all(&site.storage()).unwrap().remove(1);
+        let folder = site.path("archive").join(late.id());
+        fs::rename(&folder, site.path("late")).unwrap();
+        shift_clock(&site, owners_minutes);
+        // The host's record names the missing timeline.
+        for record in site.objects("json") {
+            if (record.file_name().unwrap().to_string_lossy()).starts_with("site-") {
+                fs::remove_file(record).unwrap();
+            }
+        }
+        site.suffer(Event::Loss, 2).await;
+        shift_clock(&site, 0);
+
+        fs::rename(site.path("late"), folder).unwrap();
+        site.wait_logged("an older timeline has appeared").await;
+    }
+}

@@ -180,3 +180,33 @@ async fn an_ancestor_is_watched_although_the_record_that_links_it_is_late() {
     guest.write_standby().unwrap();
     site.wait_logged("an older timeline has appeared").await;
 }
+
+#[tokio::test]
+async fn the_record_of_an_owner_that_an_operator_has_passed_over_counts_until_it_is_accepted() {
+    for is_line_lost in [true, false] {
+        let mut site = production().await;
+        site.cluster.terminate(0).await.unwrap();
+        let data = site.cluster.member(0).unwrap().data.clone();
+        copy(&data, &site.path("volume"));
+        site.suffer(Event::Loss, 2).await;
+        let [first, passed_over] = site.wait_line(2).await.try_into().unwrap();
+        site.cluster.kill_all().unwrap();
+        if is_line_lost {
+            for name in ["owner".to_owned(), format!("{passed_over}/source")] {
+                fs::remove_file(site.path(&format!("archive/{name}.json"))).unwrap();
+            }
+        }
+        let take_over = format!("archive take-over archive --timeline={first}");
+        site.run(&take_over, 0);
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(site.path("volume"), &data).unwrap();
+        site.cluster.start_all().unwrap();
+        site.wait_roles(&["owner", "copy"]).await;
+
+        let record = site.path(&format!("archive/{passed_over}/standby.json"));
+        fs::write(record, "true").unwrap();
+        site.wait_roles(&["rival", "rival"]).await;
+        site.run(&take_over, 0);
+        site.suffer(Event::Loss, 2).await;
+    }
+}

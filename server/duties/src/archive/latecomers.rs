@@ -3,7 +3,8 @@
 //! Members may start while an operator is still copying their archive back. They then restore a
 //! part of it, or nothing, and the rest must not pass for a drill's.
 
-use quoin_archive::{Error, Owner, RestorePoint, SeenRecords, Timeline, Waivers};
+use quoin_archive::{Error, Growth, Owner, RestorePoint, SeenRecords, Timeline, Waivers};
+use quoin_base::wall_time::SKEW_MAX;
 use quoin_offline::archive::{Succession, is_unknown_predecessor};
 
 /// Makes the other timelines copies, and returns those that have moved. A latecomer contests the
@@ -12,6 +13,7 @@ pub(super) fn outlive(
     own: &Timeline,
     owner: &mut Owner,
     has_looked: bool,
+    now: i64,
 ) -> Result<Vec<String>, Error> {
     // The record that links an ancestor may be late too.
     owner.add_ancestors(own);
@@ -40,8 +42,8 @@ pub(super) fn outlive(
         is_first_look: !has_looked,
     };
     let mut late = succession.first_latecomer()?;
-    let moved = own.outlive_except(|other, has_moved| {
-        if !has_moved {
+    let moved = own.outlive_except(|other, growth| {
+        if growth == Growth::None {
             if late.is_none() && has_passed_for_copy(other, own, owner)? {
                 late = Some(other.id().to_owned());
             }
@@ -52,7 +54,11 @@ pub(super) fn outlive(
             late = succession.first_latecomer()?;
         }
         let may_be_late = may_be_late || has_operator_seen(other, chosen)? != Some(true);
-        let is_late = may_be_late && is_unknown_predecessor(other, witness, owner, formers(owner))?;
+        // Once an operator has accepted it, a cluster with a wrong clock is a copy like any other.
+        let is_misdated = growth == Growth::Appeared
+            && other.is_misdated(witness, now.saturating_add(SKEW_MAX))?;
+        let is_late = may_be_late
+            && is_unknown_predecessor(other, witness, owner, formers(owner), is_misdated)?;
         if is_late && !other.bases()?.is_empty() {
             late.get_or_insert_with(|| other.id().to_owned());
         }
@@ -79,7 +85,7 @@ fn has_passed_for_copy(other: &Timeline, own: &Timeline, owner: &Owner) -> Resul
     // Its folder, or that of the owner that knew it, may be in cold storage.
     let is_unknown = !owner.has_listed(other.id())
         && other.has_owned().unwrap_or(false)
-        && is_unknown_predecessor(other, own, owner, formers(owner)).unwrap_or(false);
+        && is_unknown_predecessor(other, own, owner, formers(owner), false).unwrap_or(false);
     if !is_unknown || other.bases()?.is_empty() {
         return Ok(false);
     }

@@ -151,13 +151,13 @@ async fn look(
             let _turn = worker.owner_turn.lock();
             let (recorded, mut owner) = read(storage)?;
             source::restore(&worker, &timeline, &owner)?;
-            settle(&mut owner, storage, id, worker.member.cluster_id)?;
+            settle(&mut owner, &worker, id)?;
             let is_owner = |it: &Owner| it.timeline() == Some(id) && it.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner(&owner) {
                 memory.lock().update(&mut owner, recorded.is_some());
                 let has_looked = worker.member.note::<Standing>(id).is_owner();
-                latecomers::outlive(&timeline, &mut owner, has_looked)?
+                latecomers::outlive(&timeline, &mut owner, has_looked, worker.archive.now())?
             } else {
                 Vec::new()
             };
@@ -210,12 +210,8 @@ pub(super) fn replace(
 }
 
 /// Changes `owner` by the fact that the timeline `id` is alive and has a base. Blocks.
-fn settle(
-    owner: &mut Owner,
-    storage: &Arc<dyn Storage>,
-    id: &str,
-    cluster_id: u64,
-) -> Result<(), Error> {
+fn settle(owner: &mut Owner, worker: &Worker, id: &str) -> Result<(), Error> {
+    let (storage, cluster_id) = (&worker.archive.target.storage, worker.member.cluster_id);
     let open = |id: &str| Timeline::new(Arc::clone(storage), id);
     if owner.heir_timeline() == Some(id) {
         if let Some(former) = owner.timeline().map(open)
@@ -235,7 +231,7 @@ fn settle(
         {
             owner.inherit();
             // This takes the heir's first look, and so accepts no more than that would have.
-            latecomers::outlive(&heir, owner, false)?;
+            latecomers::outlive(&heir, owner, false, worker.archive.now())?;
         }
     } else if owner.is_presumed && owner.has_in_line(id) {
         owner.contested_by.get_or_insert_with(|| id.to_owned());

@@ -321,7 +321,7 @@ impl Catalog {
     }
 
     /// Whether this cluster was a standby of `parent`'s. A recovered one only inherits the record.
-    pub(super) fn was_standby_of(&self, parent: &Self) -> bool {
+    pub fn was_standby_of(&self, parent: &Self) -> bool {
         self.has_source()
             && self.followed_until.is_some()
             && self.followed_until != parent.followed_until

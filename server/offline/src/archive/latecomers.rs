@@ -80,6 +80,25 @@ impl Succession<'_> {
                 report(LateObjects::Writes { after, end });
             }
         }
+        self.search_outside_line(late)
+    }
+
+    /// An operator who has passed over a former owner has given up its writes, but not those of a
+    /// standby that may have succeeded it.
+    fn search_outside_line(&self, late: &mut Vec<Latecomer>) -> Result<(), Error> {
+        let Some(first) = self.line.first() else {
+            return Ok(());
+        };
+        for other in self.owner.others_outside_line(first)? {
+            // A stray's folder that cannot be read must not keep the owner from its look.
+            if self.line.iter().all(|it| it.id() != other.id())
+                && other.has_owned().unwrap_or(false)
+                && self.waivers.lacks_record_of(&other)?
+            {
+                let (timeline, objects) = (other.id().to_owned(), LateObjects::StandbyRecord);
+                late.push(Latecomer { timeline, objects });
+            }
+        }
         Ok(())
     }
 
@@ -176,7 +195,8 @@ fn grown_end(
 }
 
 /// Whether `other` has been an owner or ran before `witness`, although `owner` does not list it,
-/// and none of the `formers` has seen its end. Blocks.
+/// and none of the `formers` has seen its end. If it `is_misdated`, it may have run at any time.
+/// Blocks.
 ///
 /// # Errors
 /// The storage failed.
@@ -185,6 +205,7 @@ pub fn is_unknown_predecessor(
     witness: &Timeline,
     owner: &Owner,
     formers: &[String],
+    is_misdated: bool,
 ) -> Result<bool, Error> {
     // An operator who went back to an earlier owner has not given up one that had no objects then.
     let is_given_up = || recorded_end(owner, other) > Position::default();
@@ -192,7 +213,7 @@ pub fn is_unknown_predecessor(
         return Ok(false);
     }
     // The record needs no clock, but its folder may be in cold storage.
-    if !other.has_owned().unwrap_or(false) && !other.has_ended_before(witness)? {
+    if !is_misdated && !other.has_owned().unwrap_or(false) && !other.has_ended_before(witness)? {
         return Ok(false);
     }
     for former in formers.iter().rev() {
@@ -278,7 +299,7 @@ fn strangers_to(
             true if is_among(&ancestors(other, catalogs), restored.id()) => false,
             true => !links.iter().any(|it| it.has_seen(other.id())),
             false if other.role == Role::Owner || is_outlived(other) => false,
-            false => is_unknown_predecessor(&other.timeline, &witness, owner, &owner.line)?,
+            false => is_unknown_predecessor(&other.timeline, &witness, owner, &owner.line, false)?,
         };
         if is_unseen {
             let (after, end) = (Position::default(), other.end());

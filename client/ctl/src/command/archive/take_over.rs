@@ -121,12 +121,15 @@ fn warn_of_lacking_writes(new: &Catalog, former: &Catalog) {
     let (id, end) = (former.id(), former.end().revision);
     if let Some(parent) = &new.parent
         && parent.timeline == id
-        && parent.revision < end
+        // After a switchover, the former owner follows the new one in its own timeline.
+        && let followed = former.followed_until.filter(|_| new.was_standby_of(former))
+        && let shared = followed.map_or(parent.revision, |until| until.max(parent.revision))
+        && shared < end
     {
         crate::complain(&format!(
             "Note: this timeline lacks the revisions {} to {end} of timeline {id}. Restore that \
              one elsewhere if you need those writes.",
-            parent.revision + 1
+            shared + 1
         ));
     }
 }
