@@ -80,9 +80,10 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
         }
         let is_slowed = matches!(attempt, Attempt::Failed) && looks.misses_count >= MISSES_MAX;
         let is_current = || member.mark().timeline == mark.timeline;
+        let was_owner = archive.figures.lock().is_owner;
         for _ in 0..if is_slowed { BACKOFF } else { 1 } {
-            // A new timeline must soon clear the alert.
-            if is_current() {
+            // A new timeline or a take-over must soon clear the alert.
+            if is_current() && archive.figures.lock().is_owner == was_owner {
                 tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS).await;
             }
         }

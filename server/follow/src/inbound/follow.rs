@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
+use crate::status::LEADERLESS;
 
 /// A member of the source that fails every read for this long is left for another.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -383,6 +384,8 @@ impl Following {
         session.report(problem.filter(|_| follows).as_ref());
         session.set_concern(Concern::OpenPort, session.open_port());
         let lag = match status.phase() {
+            // That member may be cut off from a majority that takes writes.
+            _ if status.problem == LEADERLESS => None,
             MovePhase::None | MovePhase::Open | MovePhase::Returning => Some(0),
             MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => status.lag_millis,
             // Another standby may take the writes, and the source does not get them.

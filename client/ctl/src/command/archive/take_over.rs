@@ -87,6 +87,10 @@ fn confirm(source: &Source, id: &str, known: &[Catalog]) -> Result<(), Failure> 
 
 /// As when the real volumes return after an unattended restore.
 fn warn_of_reused_revisions(new: &Catalog, all: &[Catalog]) {
+    // Its leader has yet to record the switchover, so all its revisions are its source's.
+    if new.followed_until == Some(i64::MAX) {
+        return;
+    }
     let end = new.end().revision;
     // A parent and a standby have the same writes under the revisions that they share with it.
     let is_related = |it: &Catalog| {
