@@ -78,6 +78,10 @@ pub const UNCOMPARED_KEY: &str = "quoin-uncompared";
 /// confirms that only Quoin can write to etcd, and Quoin lifts its fence to keep etcd current.
 pub const REVERSE_REPLICATION_KEY: &str = "quoin-reverse-replication";
 
+/// The metadata key of a call of `Move.Act` with the milliseconds since the operator gave the
+/// command. If the leader has received an `ABORT` in that time, it ends the command at once.
+pub const COMMAND_AGE_KEY: &str = "quoin-command-age";
+
 /// A member that does not serve yet answers only a connection that is marked as an inspection. In
 /// plain text, the mark is this value of SETTINGS_MAX_CONCURRENT_STREAMS in the client's first
 /// frame. Other servers lose nothing by it, because it limits only their pushes.

@@ -1,7 +1,7 @@
 //! The objects that relate a timeline to other histories: its parent, its epochs, and the
 //! timelines that it has outlived.
 
-use std::{collections::BTreeMap, iter::successors};
+use std::{collections::BTreeMap, iter::once, iter::successors};
 
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{EpochId, Lineage};
@@ -105,6 +105,29 @@ impl Timeline {
         successors(parent(self), parent)
     }
 
+    /// This timeline, and then up to `count` of its [`Self::ancestors`].
+    pub(crate) fn descent(&self, count: usize) -> Vec<Self> {
+        Vec::from_iter(once(self.clone()).chain(self.ancestors().take(count)))
+    }
+
+    /// Whether the cluster was made by a restore, and has never been a standby. No earlier standby
+    /// can follow it. A record that cannot be read shows nothing.
+    pub(crate) fn is_restored(&self) -> bool {
+        matches!(
+            (self.source(), self.followed()),
+            (Ok(Some(_)), Ok(None | Some(Followed { until: None, .. })))
+        )
+    }
+
+    /// Whether `other` comes from a restore from which this timeline does not descend.
+    pub fn is_left_behind_by(&self, other: &Self) -> bool {
+        let restore = other.descent(Owner::FORMERS_MAX);
+        let restore = restore.into_iter().find(Self::is_restored);
+        // A standby's timeline is further from the restore than that of its source.
+        let own = || self.descent(2 * Owner::FORMERS_MAX);
+        restore.is_some_and(|restore| own().iter().all(|it| it.id() != restore.id()))
+    }
+
     /// Records the parent.
     ///
     /// # Errors
@@ -178,6 +201,14 @@ impl Timeline {
     /// The storage failed.
     pub fn has_standby(&self) -> Result<bool, Error> {
         self.exists(&self.document("standby"))
+    }
+
+    /// Whether [`Self::followed`] has a record, which may be in cold storage.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_moved_writes(&self) -> Result<bool, Error> {
+        self.exists(&self.document("followed"))
     }
 
     /// Whether [`Self::has_standby`] was ever true.

@@ -46,8 +46,7 @@ impl Waivers {
     /// What the first of `line` has inherited, and what the operator has left out who has `chosen`
     /// the point of its restore.
     pub fn implied(line: &[Timeline], chosen: Option<&RestorePoint>) -> Self {
-        let ancestors = line[0].ancestors().take(Owner::FORMERS_MAX);
-        let descent = Vec::from_iter([line[0].clone()].into_iter().chain(ancestors));
+        let descent = line[0].descent(Owner::FORMERS_MAX);
         let mut waivers = Self::inherited(&descent);
         if let Some(point) = chosen {
             waivers.give_up(point, line, &descent[1..]);
@@ -67,6 +66,13 @@ impl Waivers {
             // The ancestor may have passed over a rival, which has been restored since.
             waivers.0.remove(&changes(parent));
             waivers.add_followed(child, parent);
+        }
+        // A former primary cannot follow a restored cluster, so its later writes are news again.
+        let earlier = descent.array_windows();
+        for [child, parent] in earlier.skip_while(|[it, _]| !it.is_restored()) {
+            if (child.followed().ok().flatten()).is_some_and(|it| it.until.is_some()) {
+                waivers.0.remove(&changes(parent));
+            }
         }
         waivers
     }
@@ -101,7 +107,12 @@ impl Waivers {
         // The record of a timeline's ownership may be the last to arrive.
         for other in owner.others_outside_line(own)? {
             // A stray's folder that cannot be read must not stop the decision, and waives nothing.
-            let _ = waivers.add_records_of(&other);
+            let records = standby_records::present(&other).unwrap_or_default();
+            if !records.is_empty() && own.has_moved_writes()? {
+                // A lost primary that returns records only then that the new owner has replaced it.
+                waivers.0.extend(standby_records::names(&other));
+            }
+            waivers.0.extend(records);
         }
         waivers.write(line)
     }
@@ -203,14 +214,15 @@ mod tests {
                 "{until:?} {source:?}"
             );
 
-            // The next owner inherits that, unless it is a restore of the same timeline.
+            // The next owner inherits that, unless it is a restore.
             for (began, is_restore) in [(3, false), (4, true)] {
                 let next = own.sibling(&Timeline::new_id(began));
                 let mut source = source.clone();
-                if !is_restore {
-                    own.id().clone_into(&mut source.parent.timeline);
+                own.id().clone_into(&mut source.parent.timeline);
+                match is_restore {
+                    true => next.write_source(&source).unwrap(),
+                    false => next.write_parent(&source.parent).unwrap(),
                 }
-                next.write_source(&source).unwrap();
                 let inherited = Waivers::implied(&[next], None);
                 assert_eq!(inherited.has_writes_of(&former), expected && !is_restore);
             }

@@ -190,6 +190,7 @@ impl Mover {
     }
 
     /// Has the leader run a verb. `replicates_back`: after a cut from etcd, it keeps etcd current.
+    /// The operator gave the command `age_millis` ago, and an abort since then ends it.
     ///
     /// # Errors
     /// Another verb runs, or the leader was lost.
@@ -197,11 +198,13 @@ impl Mover {
         &self,
         request: MoveRequest,
         replicates_back: bool,
+        age_millis: u64,
     ) -> Result<MoveResponse, Refusal> {
         let mut question = Question {
             job: rand::random_range(1..=u64::MAX),
             request: Some(request),
             replicates_back,
+            age_millis,
             ..Question::default()
         };
         loop {
@@ -327,7 +330,8 @@ impl Mover {
                         response: MoveResponse::default(),
                         interruption: Arc::default(),
                     };
-                    jobs.start(question.job, verb).ok_or(Error::Busy)?
+                    let age = Duration::from_millis(question.age_millis);
+                    jobs.start(question.job, verb, age).ok_or(Error::Busy)?
                 }
                 (None, None) => return Err(Error::Superseded),
             };

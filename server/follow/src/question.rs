@@ -47,6 +47,9 @@ pub(crate) struct Question {
     /// The id of the promotion of `standby`. Absent before 0.12.29.
     #[prost(uint64, optional, tag = "11")]
     pub(crate) promotion: Option<u64>,
+    /// The time since the operator gave the command of `request`. 0 before 0.12.33.
+    #[prost(uint64, tag = "12")]
+    pub(crate) age_millis: u64,
 }
 
 #[derive(Message)]

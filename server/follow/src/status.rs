@@ -26,6 +26,10 @@ pub(crate) const RECORDING: &str = "recording the standby in the archive";
 /// The same holds for this problem.
 pub(crate) const LEADERLESS: &str =
     "no leader of this release answers, so the phase may have changed";
+pub(crate) const FENCED_SOURCE: &str = "the source is fenced for a switchover to another standby, \
+    which may have later writes";
+const UNFENCE: &str = "see `quoinctl move status` at the source; if it and that standby are lost \
+    for good, run `quoinctl move promote`";
 const UNCHECKED: &str =
     "etcd has not answered since the last start or election, so its fence is not confirmed";
 const SILENT: &str =
@@ -81,6 +85,7 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
                 next(local, &mark, phase, true),
                 figures.source_revision
             ),
+            MovePhase::Following if problem.contains(FENCED_SOURCE) => UNFENCE.to_owned(),
             MovePhase::Following if problem.contains(room::PAUSED) => PAUSED.to_owned(),
             _ => next(local, &mark, phase, !figures.problem.is_empty()).to_owned(),
         },

@@ -210,3 +210,22 @@ async fn the_record_of_an_owner_that_an_operator_has_passed_over_counts_until_it
         site.suffer(Event::Loss, 2).await;
     }
 }
+
+#[tokio::test]
+async fn so_does_that_of_a_first_owner_whose_release_has_not_recorded_its_ownership() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let first = site.first_folder();
+    fs::remove_file(first.join("outlived.json")).unwrap();
+    fs::rename(&first, site.path("first")).unwrap();
+    fs::remove_dir_all(site.path("archive")).unwrap();
+    fs::create_dir(site.path("archive")).unwrap();
+    site.lose_disk();
+    let own = site.wait_line(1).await.remove(0);
+    fs::rename(site.path("first"), &first).unwrap();
+    site.wait_logged("an older timeline has appeared").await;
+    site.run(&format!("archive take-over archive --timeline={own}"), 0);
+    site.wait_roles(&["copy", "owner"]).await;
+    fs::write(first.join("standby.json"), "true").unwrap();
+    site.wait_roles(&["rival", "rival"]).await;
+}

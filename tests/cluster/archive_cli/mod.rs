@@ -14,6 +14,7 @@ mod ownership;
 mod past;
 mod replaced_hosts;
 mod restore;
+mod shared;
 mod standby;
 mod standby_record;
 mod strangers;

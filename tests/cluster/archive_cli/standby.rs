@@ -80,7 +80,7 @@ async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
 }
 
 /// Waits until the leader has recorded that it has opened, and so has written `owner.json`.
-async fn wait_opened(site: &Site, timeline: &str) {
+pub(super) async fn wait_opened(site: &Site, timeline: &str) {
     let record = site.path(&format!("archive/{timeline}/followed.json"));
     let has_opened = || {
         let record = serde_json::from_slice::<Value>(&std::fs::read(&record).unwrap_or_default());
@@ -528,40 +528,5 @@ async fn a_promoted_standby_refuses_what_its_primary_wrote_afterwards() {
     assert!(
         errors.contains("nothing shows that it descends"),
         "{errors}"
-    );
-}
-
-#[tokio::test]
-async fn a_take_over_names_only_the_revisions_that_the_former_owner_has_made_itself() {
-    let mut site = Site::start(Options::new(1)).await;
-    site.write(&["put who before"]).await;
-    let mut standby = follow(&site, &[]).await;
-    let cut = moving::complete(&standby, 0, moving::request(Verb::Cut));
-    cut.await.unwrap();
-    let own = take_over(&site, &mut standby).await;
-    site.cluster.terminate(0).await.unwrap();
-    let follows = format!("--follow={}", standby.url(0));
-    site.cluster.set_flags(0, &[&follows]).unwrap();
-    site.cluster.start_all().unwrap();
-    let shared = revision(&standby, 0).await;
-    wait_gauge(&site.cluster, "revision", |it| it >= shared).await;
-    let ids = [&own["parent"]["timeline"], &own["timeline"]].map(|it| it.as_str().unwrap());
-    let name_both = || {
-        let lines = ids.map(|id| format!("archive take-over archive --timeline={id}"));
-        site.run(&lines[0], 0);
-        site.run(&lines[1], 0).1
-    };
-    let said = name_both();
-    assert!(!said.contains("lacks the revisions"), "{said}");
-
-    let cut = moving::complete(&site.cluster, 0, moving::request(Verb::Cut));
-    cut.await.unwrap();
-    standby.kill_all().unwrap();
-    site.write(&["put who after"]).await;
-    wait_opened(&site, ids[0]).await;
-    let (said, own) = (name_both(), shared + 1);
-    assert!(
-        said.contains(&format!("lacks the revisions {own} to {own}")),
-        "{said}"
     );
 }

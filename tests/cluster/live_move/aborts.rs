@@ -1,7 +1,8 @@
 //! `move abort` and the command that it meets agree with what the log decides.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quoin_client::{Client, Config};
 use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving, wait};
@@ -72,10 +73,32 @@ async fn an_abort_fails_while_a_step_that_has_timed_out_may_still_take_effect() 
     disk.hang_syncs(true).unwrap();
     for verb in [Verb::Promote, Verb::Abort] {
         let response = act(&standby, verb).await;
-        assert!(!response.is_done, "{}", moving::findings(&response));
+        let told = moving::findings(&response);
+        assert!(
+            !response.is_done && told.contains("may take effect"),
+            "{told}"
+        );
     }
     disk.heal().unwrap();
     assert!(act(&standby, Verb::Abort).await.is_done);
     let status = moving::status(&standby, 0).await.unwrap();
     assert_eq!(status.phase(), MovePhase::Following);
+}
+
+#[tokio::test]
+async fn an_abort_ends_a_command_that_is_between_its_preview_and_its_request() {
+    let began = Instant::now();
+    let (source, standby) = pair("move-before-promote").await;
+    lose(source, &standby).await;
+    let client = Client::new(Config::new(standby.urls())).unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    assert!(act(&standby, Verb::Abort).await.is_done);
+    let response = client.move_act_since(promote, false, began).await.unwrap();
+    let told = moving::findings(&response);
+    assert_eq!(told, "FAILURE: ended by `quoinctl move abort`");
+    // A command that follows the abort is a new decision.
+    assert!(client.move_act(promote).await.unwrap().is_done);
 }

@@ -211,4 +211,6 @@ async fn a_second_standby_is_not_current_while_its_source_stays_fenced() {
     }
     let status = moving::status(&second, 0).await.unwrap();
     assert!(status.lag_millis > Some(3000), "{status:?}");
+    let refusal = ctl(&second, "move promote --yes").unwrap_err();
+    assert!(!refusal.contains("`quoinctl move cut`"), "{refusal}");
 }

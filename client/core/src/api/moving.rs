@@ -2,9 +2,11 @@
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 
-use quoin_proto::REVERSE_REPLICATION_KEY;
+use std::time::Instant;
+
 use quoin_proto::quoinapipb::move_client::MoveClient;
 use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, MoveStatusRequest, MoveStatusResponse};
+use quoin_proto::{COMMAND_AGE_KEY, REVERSE_REPLICATION_KEY};
 use tonic::{Request, metadata::MetadataValue};
 
 use super::call::{calls, send};
@@ -29,7 +31,7 @@ impl Client {
     /// # Cancel safety
     /// The verb goes on if the call is dropped. The verb `ABORT` ends it.
     pub async fn move_act(&self, request: MoveRequest) -> Result<MoveResponse, Error> {
-        self.act(request, false).await
+        self.move_act_since(request, false, Instant::now()).await
     }
 
     /// Like [`Self::move_act`]. After a cut from etcd, the cluster lifts its fence and keeps etcd
@@ -41,13 +43,23 @@ impl Client {
         &self,
         request: MoveRequest,
     ) -> Result<MoveResponse, Error> {
-        self.act(request, true).await
+        self.move_act_since(request, true, Instant::now()).await
     }
 
-    async fn act(&self, request: MoveRequest, replicates: bool) -> Result<MoveResponse, Error> {
+    /// Like the two calls above, for a command that `began` earlier, with checks or a preview. An
+    /// `ABORT` since then ends it too.
+    #[doc(hidden)]
+    pub async fn move_act_since(
+        &self,
+        request: MoveRequest,
+        replicates: bool,
+        began: Instant,
+    ) -> Result<MoveResponse, Error> {
         self.move_status(MoveStatusRequest {}).await?;
         let receive_max = self.core.config.receive_bytes_max;
         let act = move |channel, mut request: Request<MoveRequest>| async move {
+            let age = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            request.metadata_mut().insert(COMMAND_AGE_KEY, age.into());
             if replicates {
                 let value = MetadataValue::from_static("true");
                 request

@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
-use crate::status::LEADERLESS;
+use crate::status::{FENCED_SOURCE, LEADERLESS};
 
 /// A member of the source that fails every read for this long is left for another.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -34,9 +34,6 @@ const PROBLEM_BYTES_MAX: usize = 1000;
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_secs(300);
 /// Probes that wait for their revision.
 const PROBES_MAX: usize = 600;
-
-const FENCED_SOURCE: &str = "the source is fenced for a switchover to another standby, which may \
-    have later writes; see `quoinctl move status` there";
 
 /// A session whose stream runs.
 #[derive(Debug)]

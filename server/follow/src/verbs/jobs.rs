@@ -1,12 +1,12 @@
 //! Runs one verb at a time in a task of its own, so that it outlives a caller who leaves.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, future::ready, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
 use quoin_proto::quoinapipb::{MovePhase, MoveResponse, finding::Kind, move_request};
 use quoin_state::{proposal::ProposalError, replica::Phases};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::verb::{Interruption, Verb};
 use crate::error::{Error, Result};
@@ -15,14 +15,19 @@ use crate::{inbound::old_copy, member::Local};
 /// Jobs whose outcomes wait for their callers.
 const JOBS_MAX: usize = 16;
 
-const IN_DOUBT: &str = "the step may still take effect; `quoinctl move status` shows that once \
-    this cluster commits again";
+const IN_DOUBT: &str = "the command may take effect all the same; `quoinctl move status` shows \
+    that once this cluster commits again";
 
 pub(crate) type Outcome = watch::Receiver<Option<MoveResponse>>;
 
-/// The latest jobs, the newest first. Apart from previews, one runs at a time.
+/// Apart from previews, one job runs at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Jobs(Mutex<VecDeque<Job>>);
+pub(crate) struct Jobs {
+    /// The newest first.
+    latest: Mutex<VecDeque<Job>>,
+    /// When the last abort began.
+    aborted_at: Mutex<Option<Instant>>,
+}
 
 #[derive(Clone, Debug)]
 struct Job {
@@ -42,19 +47,26 @@ impl Job {
 
 impl Jobs {
     pub(crate) fn find(&self, id: u64) -> Option<Outcome> {
-        self.0
+        self.latest
             .lock()
             .iter()
             .find(|job| job.id == id)
             .map(|job| job.outcome.clone())
     }
 
-    /// `None` while another verb runs, unless this one may end it.
-    pub(crate) fn start(&self, id: u64, mut verb: Verb) -> Option<Outcome> {
+    /// `None` while another verb runs, unless this one may end it. The operator gave the command
+    /// `age` ago.
+    pub(crate) fn start(&self, id: u64, mut verb: Verb, age: Duration) -> Option<Outcome> {
         let (local, request) = (&Arc::clone(&verb.local), verb.request);
-        let mut jobs = self.0.lock();
+        let (mut jobs, mut aborted_at) = (self.latest.lock(), self.aborted_at.lock());
+        let is_abort = request.verb() == move_request::Verb::Abort;
+        let is_aborted = !is_abort && aborted_at.is_some_and(|at| at.elapsed() < age);
+        if is_abort {
+            *aborted_at = Some(Instant::now());
+        }
         // Without `force`, a promotion stops at the writes that it would lose.
-        let is_preview = request.verb() == move_request::Verb::Promote && !request.force;
+        let is_preview =
+            is_aborted || request.verb() == move_request::Verb::Promote && !request.force;
         let running = jobs.iter().find(|job| job.excludes_others());
         let running = match running.filter(|_| !is_preview) {
             // A caller that repeats a promotion would otherwise keep it from ever finishing.
@@ -91,13 +103,16 @@ impl Jobs {
             let (terms, term) = (verb.local.terms(Phases::All), verb.term);
             let result = tokio::select! {
                 biased;
+                () = ready(()), if is_aborted => Err(Error::EndedBy("abort")),
                 result = Box::pin(verb.run()) => result,
                 () = terms.deposed_from(term) => Err(Error::Superseded),
                 error = interruption.drops() => Err(error),
             };
             if let Err(error) = result {
                 verb.note(Kind::Failure, error_chain(&error));
-                if matches!(error, Error::Proposal(ProposalError::TimedOut { .. })) {
+                if matches!(error, Error::Proposal(ProposalError::TimedOut { .. }))
+                    || matches!(error, Error::Superseded) && interruption.is_decided()
+                {
                     verb.note(Kind::Warning, IN_DOUBT);
                 }
             }

@@ -11,10 +11,10 @@ use tokio::time::{Duration, Instant, timeout, timeout_at};
 use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
-use crate::member::{Figures, step};
+use crate::member::{Concern, Figures, step};
 use crate::outbound::{closing, last_shared};
 use crate::source::{Link, Prefer, path};
-use crate::{notes::Note, release, rival, writer};
+use crate::{notes::Note, release, rival, status::FENCED_SOURCE, writer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,13 +28,14 @@ impl Verb {
         // A promotion would fence or depose only one half.
         local.link.iter().try_for_each(Link::refuse_split)?;
         if let Some(place) = self.find_live_source().await {
-            self.note(
-                Kind::Failure,
-                format!(
-                    "the source answers {place}; `quoinctl move cut` loses nothing. If that \
-                     fails, stop the source and repeat this command"
-                ),
+            let advice = match local.has_concern(Concern::FencedSource) {
+                true => format!("{FENCED_SOURCE}. If that standby is lost for good"),
+                false => "`quoinctl move cut` loses nothing. If that fails".to_owned(),
+            };
+            let text = format!(
+                "the source answers {place}; {advice}, stop the source and repeat this command"
             );
+            self.note(Kind::Failure, text);
             return Ok(());
         }
         if timeout(SUCCESSOR_TIMEOUT, self.is_source_a_current_copy()).await == Ok(Some(true)) {

@@ -48,10 +48,14 @@ pub(crate) struct Interruption {
 }
 
 impl Interruption {
+    pub(super) fn is_decided(&self) -> bool {
+        self.is_decided.load(Ordering::Relaxed)
+    }
+
     /// Resolves when the verb is to be dropped, which is never after [`Verb::decide`].
     pub(super) async fn drops(&self) -> Error {
         let name = self.by.wait().await;
-        match self.is_decided.load(Ordering::Relaxed) {
+        match self.is_decided() {
             true => pending().await,
             false => Error::EndedBy(name),
         }

@@ -6,6 +6,7 @@
 use quoin_archive::{Error, Head, Outlived, Owner, RestorePoint, Timeline, Waivers};
 use quoin_store::mvcc::change_set::Position;
 
+use super::founding::REVISION_BUMP;
 use super::{catalog::Catalog, descent::ancestors, error::Fault, role::Role};
 
 /// Objects that no later owner has seen, and that no operator has given up.
@@ -73,7 +74,7 @@ impl Succession<'_> {
             if self.waivers.lacks_record_of(former)? {
                 report(LateObjects::StandbyRecord);
             }
-            if !self.waivers.has_writes_of(former)
+            if (!self.waivers.has_writes_of(former) || has_been_promoted(former, &self.line[0])?)
                 && let Some(after) = self.known_end(former, &seen)?
                 && let Some(end) = grown_end(former, &self.line[..=place], after)?
             {
@@ -92,7 +93,7 @@ impl Succession<'_> {
         for other in self.owner.others_outside_line(first)? {
             // A stray's folder that cannot be read must not keep the owner from its look.
             if self.line.iter().all(|it| it.id() != other.id())
-                && other.has_owned().unwrap_or(false)
+                && may_have_owned(&other).unwrap_or(false)
                 && self.waivers.lacks_record_of(&other)?
             {
                 let (timeline, objects) = (other.id().to_owned(), LateObjects::StandbyRecord);
@@ -139,6 +140,25 @@ impl Succession<'_> {
         self.owner.has_listed(timeline.id())
             && !timeline.head().ok().flatten().is_some_and(predates_epochs)
     }
+}
+
+/// Before 0.12.31, an archive's first owner left no record of that while it was alone.
+fn may_have_owned(timeline: &Timeline) -> Result<bool, Error> {
+    Ok(timeline.has_owned()? || timeline.made_from()?.is_none())
+}
+
+/// Whether `other` has a revision that it cannot have as a standby of `own`. A standby may be ahead
+/// of its source's uploads, but not by the bump of a promotion.
+fn has_been_promoted(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
+    // The folder of `other` may be in cold storage, where its names can still be listed.
+    if !other.has_moved_writes()? {
+        return Ok(false);
+    }
+    let Some(end) = own.head()?.and_then(|it| it.end) else {
+        return Ok(false);
+    };
+    let beyond = Position::of_revision(end.revision.saturating_add(REVISION_BUMP / 2));
+    Ok(other.listed_end(beyond)? > beyond)
 }
 
 /// The furthest end of `other` that one of the last owners has recorded.
@@ -208,8 +228,13 @@ pub fn is_unknown_predecessor(
     is_misdated: bool,
 ) -> Result<bool, Error> {
     // An operator who went back to an earlier owner has not given up one that had no objects then.
-    let is_given_up = || recorded_end(owner, other) > Position::default();
-    if owner.has_in_line(other.id()) || owner.has_listed(other.id()) && is_given_up() {
+    // Nor one that had become its standby, and has taken the writes over again.
+    let is_given_up = || {
+        let has_left = other.has_moved_writes()? && other.is_left_behind_by(witness);
+        let has_opened = has_left || has_been_promoted(other, witness)?;
+        Ok::<_, Error>(recorded_end(owner, other) > Position::default() && !has_opened)
+    };
+    if owner.has_in_line(other.id()) || owner.has_listed(other.id()) && is_given_up()? {
         return Ok(false);
     }
     // The record needs no clock, but its folder may be in cold storage.

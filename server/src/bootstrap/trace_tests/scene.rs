@@ -171,7 +171,7 @@ impl Scene {
             ..MoveRequest::default()
         };
         let mover = self.member(name).mover();
-        let reply = mover.act(request, options.contains(&"reverse-replication"));
+        let reply = mover.act(request, options.contains(&"reverse-replication"), 0);
         let reply = reply.await.unwrap();
         // The leader's next session races with the answer.
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -32,13 +32,15 @@ impl Move for MoveService {
     async fn act(&self, request: Request<MoveRequest>) -> Answer<MoveResponse> {
         let option = request.metadata().get(quoin_proto::REVERSE_REPLICATION_KEY);
         let replicates_back = option.is_some_and(|value| value == "true");
+        let age = request.metadata().get(quoin_proto::COMMAND_AGE_KEY);
+        let age_millis = age.and_then(|it| it.to_str().ok()?.parse().ok());
         let request = request.into_inner();
         Verb::try_from(request.verb)
             .map_err(|_| status::invalid("this release has no such command"))?;
         let mut response = self
             .0
             .mover
-            .act(request, replicates_back)
+            .act(request, replicates_back, age_millis.unwrap_or(0))
             .await
             .map_err(status::moving)?;
         response.status.get_or_insert_default().header = Some(self.0.current_header());

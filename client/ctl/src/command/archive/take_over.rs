@@ -125,9 +125,7 @@ fn warn_of_lacking_writes(new: &Catalog, former: &Catalog) {
     let (id, end) = (former.id(), former.end().revision);
     if let Some(parent) = &new.parent
         && parent.timeline == id
-        // After a switchover, the former owner follows the new one in its own timeline.
-        && let followed = former.followed_until.filter(|_| new.was_standby_of(former))
-        && let shared = followed.map_or(parent.revision, |until| until.max(parent.revision))
+        && let shared = parent.revision.max(last_followed(new, former))
         && shared < end
     {
         crate::complain(&format!(
@@ -136,6 +134,17 @@ fn warn_of_lacking_writes(new: &Catalog, former: &Catalog) {
             shared + 1
         ));
     }
+}
+
+/// The last revision that a standby and its primary have passed to each other, or else 0. Each
+/// keeps its timeline through any number of switchovers.
+fn last_followed(standby: &Catalog, primary: &Catalog) -> i64 {
+    let Some(until) = (standby.followed_until).filter(|_| standby.was_standby_of(primary)) else {
+        return 0;
+    };
+    // A promotion records the first revision that it has skipped.
+    let own = (until - i64::from(!standby.reaches(until))).min(standby.end().revision);
+    own.max(primary.followed_until.unwrap_or(0))
 }
 
 /// A cluster that missed its restore, as when the archive was mounted late, begins like this.

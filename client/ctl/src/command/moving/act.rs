@@ -1,6 +1,6 @@
 //! The verbs of a move: show what would happen, ask, and have the leader do it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quoin_client::proto::quoinapipb::finding::Kind;
 use quoin_client::proto::quoinapipb::move_request::Verb;
@@ -22,6 +22,15 @@ const INTERRUPTED: &str = "interrupted, but the leader goes on with it, and does
     other members\nNext: `quoinctl move abort` ends it, and `quoinctl move status` shows how far \
     it is";
 
+/// What every request of one command carries.
+#[derive(Clone, Copy)]
+struct Command {
+    /// The operator has asked for reverse replication.
+    replicates: bool,
+    /// The leader runs nothing between two requests, so it needs this to honour an abort then.
+    began: Instant,
+}
+
 pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     let (is_json, request) = (connect::printer(flags)?.is_json()?, request(verb, flags)?);
     let replicates =
@@ -31,12 +40,14 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
             "--reverse-replication needs a --way-back above 0",
         ));
     }
+    let began = Instant::now();
+    let command = Command { replicates, began };
     let client = connect::client(flags, Patience::Short).await?;
     let status = status::ask(&client).await?;
     let mut members = Members::of(&client);
     let obstacles = obstacles(&client, &mut members, request, &status).await;
     if !obstacles.is_empty() {
-        return refuse(&client, request, replicates, &obstacles, is_json).await;
+        return refuse(&client, request, command, &obstacles, is_json).await;
     }
     let question = match question(verb, replicates, status.source_kind()) {
         Some(question) if !flags.switch("yes")? => Some(question),
@@ -68,7 +79,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     };
     let mut shown = Vec::new();
     if let Some(preview) = preview {
-        let reply = send_preview(&client, &mut members, preview, replicates).await?;
+        let reply = send_preview(&client, &mut members, preview, command).await?;
         let stops = |kind| kind == Kind::Failure || kind == Kind::Obstacle && !request.force;
         if reply.findings.iter().any(|finding| stops(finding.kind())) {
             return conclude(is_json, preview.verb(), &reply);
@@ -91,7 +102,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let mut stop = Stop::new()?;
     let mut reply = tokio::select! {
-        reply = act(&client, members, request, replicates, &status) => reply?,
+        reply = act(&client, members, request, command, &status) => reply?,
         () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
     };
     if reply.is_done && !is_json {
@@ -129,9 +140,9 @@ async fn send_preview(
     client: &Client,
     members: &mut Members<'_>,
     preview: MoveRequest,
-    replicates: bool,
+    command: Command,
 ) -> Result<MoveResponse, Failure> {
-    let sent = send(client, preview, replicates);
+    let sent = send(client, preview, command);
     if preview.verb() != Verb::Promote {
         return sent.await;
     }
@@ -154,15 +165,14 @@ async fn act(
     client: &Client,
     mut members: Members<'_>,
     request: MoveRequest,
-    replicates: bool,
+    command: Command,
     status: &MoveStatusResponse,
 ) -> Result<MoveResponse, Failure> {
     if !checks_members(request, status) {
-        return send(client, request, replicates).await;
+        return send(client, request, command).await;
     }
     if request.force {
-        let (reply, obstacles) =
-            tokio::join!(send(client, request, replicates), members.obstacles());
+        let (reply, obstacles) = tokio::join!(send(client, request, command), members.obstacles());
         let mut reply = reply?;
         reply.findings.extend(obstacles);
         return Ok(reply);
@@ -173,7 +183,7 @@ async fn act(
         reply
     };
     if request.verb() == Verb::Rehearse {
-        let reply = send(client, request, replicates).await?;
+        let reply = send(client, request, command).await?;
         return Ok(with(reply, members.obstacles().await));
     }
     // The operator may have read the preview for a long time.
@@ -188,7 +198,7 @@ async fn act(
             obstacles,
         ));
     }
-    let mut cut = std::pin::pin!(send(client, request, replicates));
+    let mut cut = std::pin::pin!(send(client, request, command));
     let obstacles = tokio::select! {
         reply = &mut cut => return reply,
         obstacles = members.next_obstacles() => obstacles,
@@ -219,12 +229,12 @@ async fn act(
 async fn refuse(
     client: &Client,
     mut request: MoveRequest,
-    replicates: bool,
+    command: Command,
     obstacles: &[Finding],
     is_json: bool,
 ) -> Result<(), Failure> {
     request.set_verb(Verb::Rehearse);
-    let mut reply = send(client, request, replicates).await?;
+    let mut reply = send(client, request, command).await?;
     reply.findings.extend_from_slice(obstacles);
     reply.is_done = false;
     conclude(is_json, Verb::Rehearse, &reply)
@@ -295,7 +305,7 @@ fn question(verb: Verb, replicates: bool, source: SourceKind) -> Option<&'static
 async fn send(
     client: &Client,
     request: MoveRequest,
-    replicates: bool,
+    command: Command,
 ) -> Result<MoveResponse, Failure> {
     let mut monitor = Monitor::start();
     // `finish` leaves the fence unconfirmed for a moment, and its answer says how that ended.
@@ -311,12 +321,7 @@ async fn send(
             }
         }
     };
-    let act = async {
-        match replicates {
-            true => client.move_act_with_reverse_replication(request).await,
-            false => client.move_act(request).await,
-        }
-    };
+    let act = client.move_act_since(request, command.replicates, command.began);
     tokio::select! {
         reply = act => reply.map_err(|error| failure(request.verb(), error)),
         never = polls => never,

@@ -138,7 +138,7 @@ impl Pair {
         let replicates_back = ledger.replicates_back;
         let limited = (request.pause_millis_max > 0).then(|| Arc::clone(&self.limited_verbs));
         host.runtime.spawn(async move {
-            let answer = mover.act(request, replicates_back).await;
+            let answer = mover.act(request, replicates_back, 0).await;
             drop((back, limited));
             record.tell(|| format!("{request:?}: {answer:?}"));
             for finding in answer.unwrap_or_default().findings {
