@@ -37,15 +37,20 @@ impl Replica {
     /// Asks every peer for its time, once. Releases before 0.12.19 refuse, and do not count.
     pub async fn compare_clocks(&self) {
         let has_leader = self.node.status().leader.is_some();
-        let members = self.node.membership().into_iter().map(|it| it.id);
-        let peers = Vec::from_iter(members.filter(|id| *id != self.member_id));
+        let present_peers = || {
+            let members = self.node.membership().into_iter().map(|it| it.id);
+            Vec::from_iter(members.filter(|id| *id != self.member_id))
+        };
+        let peers = present_peers();
         let round = self.clock.begin_round(&peers);
         let limit = ANSWER_WAIT_MAX + 3 * self.node.commit_delay();
+        let has_started = &|peer| self.cluster.published_name(peer).is_some();
         let ask = |peer| async move {
             let asked = self.node.request_member(peer, Tag::Clock.call(&[]));
             let answer = match timeout(limit, asked).await.ok()? {
                 Ok(answer) => answer,
-                Err(ForwardError::Handler(_)) => Bytes::new(),
+                // A member that is still joining may refuse too, and will have a clock soon.
+                Err(ForwardError::Handler(_)) if has_started(peer) => Bytes::new(),
                 Err(_) => return None,
             };
             self.clock.note(round, peer, answer);
@@ -55,8 +60,9 @@ impl Replica {
         let voters = self.node.voters();
         let is_heard = |id: &&u64| **id == self.member_id || heard.contains(&Some(**id));
         let turnout = match 2 * voters.iter().filter(is_heard).count() > voters.len() {
-            true if heard.contains(&None) => Turnout::Quorum,
-            true => Turnout::All,
+            // The leader may have added a member during the round.
+            true if present_peers().iter().all(|id| is_heard(&id)) => Turnout::All,
+            true => Turnout::Quorum,
             false => Turnout::Minority,
         };
         // A member that starts before its peers must wait for them, however long that takes.
