@@ -355,15 +355,15 @@ impl Timeline {
     }
 
     /// Whether a wrong clock hides which of this timeline and `other` is the older: this one has
-    /// stamps beyond `latest`, or `other` began before the archive's last stamp.
+    /// objects, and either their stamps are beyond `latest` or `other` began before the archive's
+    /// last stamp.
     ///
     /// # Errors
     /// The storage failed.
     pub fn is_misdated(&self, other: &Self, latest: i64) -> Result<bool, Error> {
-        if self
-            .ancestors()
-            .take(Owner::FORMERS_MAX)
-            .any(|it| it.id() == other.id())
+        let descent = self.descent(Owner::FORMERS_MAX);
+        if descent.iter().any(|it| it.id() == other.id())
+            || self.listed_end(Position::default())? == Position::default()
         {
             return Ok(false);
         }

@@ -77,8 +77,8 @@ impl Waivers {
         waivers
     }
 
-    /// Makes this the list of the first of `line`. It keeps the writes only of the others in `line`,
-    /// but the records of any timeline, because an owner that is in no line has to be watched too.
+    /// Makes this the list of the first of `line`. It keeps the writes only of the others there,
+    /// but the records of any timeline, because owners outside the line are watched too.
     ///
     /// # Errors
     /// The storage failed.

@@ -32,19 +32,21 @@ impl Site {
 
 #[tokio::test]
 async fn a_first_owner_whose_clock_was_ahead_contests_one_that_started_empty() {
-    for comes_last in [false, true] {
+    // Once the slow clock of an empty cluster is corrected, only the record shows the order.
+    for (comes_last, minutes) in [(false, [24 * 60, 0]), (true, [0, -24 * 60])] {
         let mut site = Site::prepare(Options::new(1).interposed().flags([MANAGED]));
-        shift_clock(&site, 24 * 60);
+        shift_clock(&site, minutes[0]);
         site.cluster.start_all().unwrap();
         site.cluster.wait_ready().await.unwrap();
         site.write(&["put who production"]).await;
         let first = site.wait_line(1).await.remove(0);
         site.cluster.kill_all().unwrap();
-        shift_clock(&site, 0);
+        shift_clock(&site, minutes[1]);
         fs::rename(site.path("archive"), site.path("whole")).unwrap();
         fs::create_dir(site.path("archive")).unwrap();
         site.lose_disk();
         let own = site.wait_line(1).await.remove(0);
+        shift_clock(&site, 0);
 
         let [from, to] = ["whole", "archive"].map(|it| site.path(it).join(&first));
         if comes_last {

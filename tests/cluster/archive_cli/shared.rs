@@ -99,8 +99,19 @@ async fn a_take_over_names_only_the_revisions_that_a_promotion_has_lost() {
     }
 }
 
+#[derive(Clone, Copy)]
+enum Comeback {
+    Restore,
+    /// The copy of the archive leaves the older `followed.json` in place.
+    Restart,
+    /// Its bump passes that of the promotion.
+    ForcedStart,
+}
+
+const COMEBACKS: [Comeback; 3] = [Comeback::Restore, Comeback::Restart, Comeback::ForcedStart];
+
 /// The owner goes on from a mirror of the archive that lacks the promotion of its standby.
-async fn assert_late_promotion_contests(switches: &[usize], is_restored: bool) {
+async fn assert_late_promotion_contests(switches: &[usize], comeback: Comeback) {
     let mut sites = Sites::start().await;
     for &position in switches {
         sites.switch_to(position).await;
@@ -115,34 +126,47 @@ async fn assert_late_promotion_contests(switches: &[usize], is_restored: bool) {
     sites.cluster(1 - owner).kill_all().unwrap();
     fs::rename(&archive, &whole).unwrap();
     fs::rename(&mirror, &archive).unwrap();
-    if is_restored {
-        sites.site.cluster.set_flags(0, &[]).unwrap();
-        sites.site.restore(&format!("{BUMP} --take-over")).await;
-        sites.site.wait_line(owner + 2).await;
-    } else {
-        sites.cluster(owner).start_all().unwrap();
-        wait_gauge(sites.cluster(owner), "owner", |it| it == 1).await;
+    let late = sites.timelines[1 - owner].id().to_owned();
+    match comeback {
+        Comeback::Restore => {
+            sites.site.cluster.set_flags(0, &[]).unwrap();
+            sites.site.restore(&format!("{BUMP} --take-over")).await;
+            sites.site.wait_line(owner + 2).await;
+        }
+        Comeback::Restart => {
+            fs::remove_file(whole.join(&late).join("followed.json")).unwrap();
+            sites.cluster(owner).start_all().unwrap();
+            wait_gauge(sites.cluster(owner), "owner", |it| it == 1).await;
+        }
+        Comeback::ForcedStart => {
+            let (cluster, bump) = (sites.cluster(owner), 3_000_000_000);
+            let amount = format!("--force-new-cluster-bump-amount={bump}");
+            let flags = ["--force-new-cluster", &amount, "--follow="];
+            cluster.set_flags(0, &flags).unwrap();
+            cluster.start_all().unwrap();
+            wait_gauge(cluster, "revision", |it| it >= bump).await;
+            wait_gauge(cluster, "owner", |it| it == 1).await;
+        }
     }
 
-    let late = sites.timelines[1 - owner].id();
-    copy(&whole.join(late), &archive.join(late));
+    copy(&whole.join(&late), &archive.join(&late));
     let rival = || Owner::read(&*sites.site.storage()).unwrap()?.contested_by;
-    let is_contested = || rival().as_deref() == Some(late);
+    let is_contested = || rival().as_ref() == Some(&late);
     let contested = wait::until_true("the contest", wait::DEADLINE, is_contested);
     contested.await.unwrap();
 }
 
 #[tokio::test]
 async fn the_late_promotion_of_a_former_primary_contests_the_owner() {
-    for is_restored in [true, false] {
-        assert_late_promotion_contests(&[1], is_restored).await;
+    for comeback in COMEBACKS {
+        assert_late_promotion_contests(&[1], comeback).await;
     }
 }
 
 #[tokio::test]
 async fn so_does_that_of_a_standby_which_has_switched_back() {
-    for is_restored in [true, false] {
-        assert_late_promotion_contests(&[1, 0], is_restored).await;
+    for comeback in COMEBACKS {
+        assert_late_promotion_contests(&[1, 0], comeback).await;
     }
 }
 

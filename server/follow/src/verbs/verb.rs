@@ -104,7 +104,7 @@ impl Verb {
         self.commit_in(self.term, step).await
     }
 
-    /// Waits until the log has applied or lost the steps of earlier verbs, which may have timed out.
+    /// Waits until the log has applied or lost the steps of earlier verbs that have timed out.
     pub(super) async fn drain(&self) -> Result<()> {
         // No entry has the term 0, so the step only takes its place behind those.
         match self.commit_in(0, MoveStep::Attach(())).await {

@@ -74,7 +74,7 @@ impl Succession<'_> {
             if self.waivers.lacks_record_of(former)? {
                 report(LateObjects::StandbyRecord);
             }
-            if (!self.waivers.has_writes_of(former) || has_been_promoted(former, &self.line[0])?)
+            if (!self.waivers.has_writes_of(former) || has_opened_again(former, &self.line[0])?)
                 && let Some(after) = self.known_end(former, &seen)?
                 && let Some(end) = grown_end(former, &self.line[..=place], after)?
             {
@@ -147,13 +147,21 @@ fn may_have_owned(timeline: &Timeline) -> Result<bool, Error> {
     Ok(timeline.has_owned()? || timeline.made_from()?.is_none())
 }
 
-/// Whether `other` has a revision that it cannot have as a standby of `own`. A standby may be ahead
-/// of its source's uploads, but not by the bump of a promotion.
-fn has_been_promoted(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
-    // The folder of `other` may be in cold storage, where its names can still be listed.
+/// Whether `other` has taken the writes over since `own` last did, so that its later objects are
+/// not those of a standby or of a primary that has yet to be deposed.
+fn has_opened_again(other: &Timeline, own: &Timeline) -> Result<bool, Error> {
     if !other.has_moved_writes()? {
         return Ok(false);
     }
+    // The folder of `other` may be in cold storage, where its names can still be listed.
+    let opening = other.followed().unwrap_or_default().and_then(|it| it.until);
+    if let Some(opening) = opening.filter(|it| *it != i64::MAX)
+        && (own.followed()?.and_then(|it| it.until)).is_some_and(|it| it < opening)
+    {
+        return Ok(true);
+    }
+    // A copy may leave the old record in place. A standby can be ahead of its source's uploads, but
+    // not by the bump of a promotion.
     let Some(end) = own.head()?.and_then(|it| it.end) else {
         return Ok(false);
     };
@@ -231,7 +239,7 @@ pub fn is_unknown_predecessor(
     // Nor one that had become its standby, and has taken the writes over again.
     let is_given_up = || {
         let has_left = other.has_moved_writes()? && other.is_left_behind_by(witness);
-        let has_opened = has_left || has_been_promoted(other, witness)?;
+        let has_opened = has_left || has_opened_again(other, witness)?;
         Ok::<_, Error>(recorded_end(owner, other) > Position::default() && !has_opened)
     };
     if owner.has_in_line(other.id()) || owner.has_listed(other.id()) && is_given_up()? {
