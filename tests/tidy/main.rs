@@ -17,5 +17,6 @@ mod links;
 mod monitoring;
 mod record;
 mod regressions;
+mod slow;
 mod statuses;
 mod tree;
