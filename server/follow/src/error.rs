@@ -19,6 +19,13 @@ pub(crate) const STRANGER_ADVICE: &str = "if it was recovered or restored from t
 /// The leader looks for these words in the other members' reports, so they cannot change.
 pub(crate) const TWO_CLUSTERS: &str = "two clusters with one id";
 
+/// A standby matches this in its source's status, so the text cannot change.
+pub(crate) const LEADERLESS: &str =
+    "no leader of this release answers, so the phase may have changed";
+
+pub(crate) const FENCED_SOURCE: &str =
+    "the source is fenced for a switchover to another standby, which may have later writes";
+
 /// A failure of the leader's work. The operator reads these texts in `quoinctl move status`.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's text describes it")]

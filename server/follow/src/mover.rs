@@ -17,7 +17,7 @@ use quoin_state::replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, Refusal, TWO_CLUSTERS, within};
+use crate::error::{Error, LEADERLESS, Refusal, TWO_CLUSTERS, within};
 use crate::member::{Freshness, Local, TICK};
 use crate::question::{Answer, Question};
 use crate::source::{Link, Prefer, Source};
@@ -181,7 +181,7 @@ impl Mover {
         match timeout(STATUS_TIMEOUT, Question::default().ask(&self.local)).await {
             Ok(Ok(answer)) => answer.status,
             _ => MoveStatusResponse {
-                problem: status::LEADERLESS.to_owned(),
+                problem: LEADERLESS.to_owned(),
                 next: "start this cluster's members, and do not lift a fence by hand meanwhile"
                     .to_owned(),
                 ..self.local_status()

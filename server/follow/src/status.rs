@@ -4,6 +4,7 @@ use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_proto::reason::NO_TIME_LIMIT;
 use quoin_state::moving::{MoveMark, Unrecorded};
 
+use crate::error::FENCED_SOURCE;
 use crate::inbound::{old_copy, room};
 use crate::member::{Concern, Figures, Freshness, Local};
 use crate::{notes::Note, outbound::is_fence_unconfirmed, release, rival};
@@ -23,11 +24,6 @@ const TIE: &str = "this cluster refuses writes under a CORRUPT alarm; run `quoin
 const BEHIND: &str = "the reverse replication has not caught up since this cluster's start";
 /// A standby matches this in its source's activity and problem, so the text cannot change.
 pub(crate) const RECORDING: &str = "recording the standby in the archive";
-/// The same holds for this problem.
-pub(crate) const LEADERLESS: &str =
-    "no leader of this release answers, so the phase may have changed";
-pub(crate) const FENCED_SOURCE: &str = "the source is fenced for a switchover to another standby, \
-    which may have later writes";
 const UNFENCE: &str = "see `quoinctl move status` at the source; if it and that standby are lost \
     for good, run `quoinctl move promote`";
 const UNCHECKED: &str =

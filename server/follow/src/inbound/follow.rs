@@ -15,11 +15,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::lease_order::LeaseOrder;
 use super::polls::{Polls, lift_abandoned_fences};
 use super::{ancestry, batches::commit_changes, restored_etcd, room, seed};
-use crate::error::{Error, Result};
+use crate::error::{Error, FENCED_SOURCE, LEADERLESS, Result};
 use crate::member::{Concern, TICK};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
-use crate::status::{FENCED_SOURCE, LEADERLESS};
 
 /// A member of the source that fails every read for this long is left for another.
 const SILENCE_MAX: Duration = Duration::from_secs(3);

@@ -20,12 +20,12 @@ use quoin_state::replica::SurvivorNote;
 use tokio::time::{Instant, sleep};
 
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
-use crate::error::{Error, Result, within};
+use crate::error::{Error, LEADERLESS, Result, within};
 use crate::inbound::{Following, Polls};
 use crate::outbound::{FENCE_UNCONFIRMED, Pace, last_shared, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, lookout::Lookout, path};
-use crate::status::{LEADERLESS, RECORDING};
+use crate::status::RECORDING;
 use crate::{member::TICK, member::step, notes::Note, rival};
 
 /// etcd's leader may apply a grant later than the member that lists it.

@@ -9,12 +9,12 @@ use quoin_store::etcd_file::Provenance;
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
 use super::verb::{Verb, Work};
-use crate::error::{Error, Result};
+use crate::error::{Error, FENCED_SOURCE, Result};
 use crate::inbound::{is_own_successor, is_restored_source, old_copy};
 use crate::member::{Concern, Figures, step};
 use crate::outbound::{closing, last_shared};
 use crate::source::{Link, Prefer, path};
-use crate::{notes::Note, release, rival, status::FENCED_SOURCE, writer};
+use crate::{notes::Note, release, rival, writer};
 
 /// A lost source must not delay the failover for longer.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
