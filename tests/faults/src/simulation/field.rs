@@ -115,11 +115,16 @@ impl World {
         {
             return;
         }
+        let is_running = |id: &u64| self.members[id].running().is_some();
         for member in self.members.values() {
             if let Some(running) = member.running()
                 && running.store().finished_compact_revision() == running.store().revision()
             {
-                member.spawn(disarm_if_full(running.client(Some("root")), member.id));
+                // The leader keeps the alarm of a removed member while it has no room itself.
+                let is_answered_for = |id: &u64| *id == member.id || !is_running(id);
+                for id in self.members.keys().copied().filter(is_answered_for) {
+                    member.spawn(disarm_if_full(running.client(Some("root")), id));
+                }
             }
         }
         self.run_until(self.record.now() + PROGRESS_MAX / 4, is_calm);
@@ -224,7 +229,7 @@ const DATA_DISK_HANG: u64 = 20_000;
 /// Milliseconds within which members must serve. A follower may need a snapshot on a slow disk.
 const PROGRESS_MAX: u64 = 40_000;
 
-/// Disarms the NOSPACE of `member_id` if its data takes 90 % of its quota.
+/// Disarms the NOSPACE of `member_id` if the data of `client`'s member takes 90 % of its quota.
 async fn disarm_if_full(client: Loopback, member_id: u64) {
     /// The quota also counts the one free page of an empty store.
     const FREE_BYTES: i64 = 4 << 10;
